@@ -1,7 +1,9 @@
 //! What time it is, for the whole process. Main functions: [`now`] and [`system`]; nothing else in the product asks the machine.
 //!
 //! The clock runs with the machine's, and as far off as `mesh chaos clock` says ([`set_offset_millis`]); a new process starts with none.
-//! Leaves out what measures spans: agreement, liveness and limits go by `Instant`, which nobody can set.
+//! Agreement, liveness and limits go by `Instant`, which nobody can set; so does [`tick()`].
+
+mod tick;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -10,6 +12,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use jiff::{SignedDuration, Timestamp};
 use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
+
+pub use tick::{tick, tick_after, until_tick};
 
 /// How far the process's clock is ahead of the machine's, in milliseconds.
 static OFFSET_MILLIS: AtomicI64 = AtomicI64::new(0);
