@@ -10,10 +10,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus::{Config, Media, Node};
+use consensus::{Config, Media, Node, Simulated, Syncing};
 use net::NodeId;
 use store::{Body, Command, Freshness, Guard, Op, Outcome, Refusal, RequestId, Storage};
 use switchboard::Switchboard;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use wal::{Key, KeyId, KeyRing, MemoryDisk};
 
 /// How long any one thing may take on a busy machine.
@@ -61,7 +62,11 @@ async fn start_node(board: &Switchboard, id: NodeId) -> Node {
 
 async fn start_on(board: &Switchboard, id: NodeId, disk: &MemoryDisk, config: Config) -> Node {
     let keys = KeyRing::new(KeyId(1), Key::new([7; 32]));
-    let media = Media::new(Arc::new(disk.clone()), keys);
+    let mut media = Media::new(Arc::new(disk.clone()), keys);
+    // Virtual time would run on while a thread syncs.
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        media.syncing = Syncing::Simulated(Simulated { delay: Arc::new(|| Duration::from_millis(1)), bug: None });
+    }
     let node = Node::start(id, config, media, board.line(id)).await;
     let node = node.expect("the disk is a good start");
     board.plug(&node);
@@ -208,4 +213,16 @@ async fn a_removed_voter_is_asked_no_more() {
     cluster.nodes[leader].remove(gone).await.expect("two remain");
     let status = cluster.nodes[leader].status();
     assert!(!status.voters.contains(&gone) && !status.learners.contains(&gone), "{status:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_after_a_rest_does_not_wait_for_the_leaders_next_call() {
+    let cluster = Cluster::start(3).await;
+    for turn in 0..12 {
+        // awaited: the ends of rests in virtual time, which lie all over the second between two calls
+        tokio::time::sleep(Duration::from_millis(3170)).await;
+        let began = tokio::time::Instant::now();
+        cluster.nodes[turn % 3].propose(put(turn as u128, "key", "value", vec![])).await.expect("a quorum");
+        assert!(began.elapsed() < Duration::from_millis(40), "write {turn} took {:?}", began.elapsed());
+    }
 }
