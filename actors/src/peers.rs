@@ -66,15 +66,16 @@ impl Peers {
         let view = self.context.view().await?;
         let own = Feed::of(&view).filter(|feed| self.holds_log() && feed.incarnation >= self.incarnation());
         if let Some(feed) = own {
-            let rest = self.publish(feed.clone())?;
+            let feed = self.publish(feed);
+            let rest = self.write(&feed)?;
             let told = self.tell_settings(&feed).await & self.renew_certificate(&feed).await;
             // Who hears no leader for long may have been left behind by a recovery, which others know of.
             if self.context.raft.behind().is_none_or(|age| age < LEFT_BEHIND) {
                 return Ok(if told { rest.map_or(Next::Done, Next::After) } else { Next::After(TELL_AGAIN) });
             }
         }
-        let feed = self.ask().await?;
-        self.publish(feed.clone())?;
+        let feed = self.publish(self.ask().await?);
+        self.write(&feed)?;
         let told = self.tell_settings(&feed).await & self.renew_certificate(&feed).await;
         Ok(Next::After(if told { Duration::ZERO } else { TELL_AGAIN }))
     }
@@ -132,25 +133,30 @@ impl Peers {
     fn voters(&self) -> Vec<NodeId> {
         let peers = self.context.peers.load();
         let voters = peers.iter().filter(|peer| peer.role == Role::Voter && peer.id != self.context.id());
-        voters.map(|peer| peer.id).collect()
+        let mut voters: Vec<NodeId> = voters.map(|peer| peer.id).collect();
+        // Not all nodes ask the same one first.
+        let first = self.context.id().0 as usize % voters.len().max(1);
+        voters.rotate_left(first);
+        voters
     }
 
-    /// Tells the node's other parts, and the disk. Returns how long that has to wait, if it has.
-    fn publish(&self, feed: Feed) -> Result<Option<Duration>, Error> {
+    /// Tells the node's other parts, where it is news. Returns what they have.
+    fn publish(&self, mut feed: Feed) -> Arc<Feed> {
+        let revision = feed.revision;
+        let is_first = std::mem::replace(&mut *self.seen.lock(), revision) == Revision(0);
+        let known = self.context.feed.borrow().clone().filter(|_| !is_first);
+        feed.revision = known.as_ref().map_or(revision, |known| known.revision);
+        if let Some(known) = known.filter(|known| **known == feed) {
+            return known;
+        }
+        let feed = Arc::new(Feed { revision, ..feed });
         let members = feed.members.iter().map(peer).collect();
         let removed: Vec<_> = feed.removed.iter().map(|(id, key)| Removed { id: *id, key: *key }).collect();
         for refused in self.context.peers.replace(members, &removed) {
             warn!(%refused, "member not believed");
         }
-        *self.seen.lock() = feed.revision;
-        let known = self.context.feed.borrow().clone();
-        let known = known.filter(|known| **known == Feed { revision: known.revision, ..feed.clone() });
-        let feed = known.unwrap_or_else(|| {
-            let feed = Arc::new(feed);
-            self.context.feed.send_replace(Some(feed.clone()));
-            feed
-        });
-        self.write(&feed)
+        self.context.feed.send_replace(Some(feed.clone()));
+        feed
     }
 
     /// Has the disk remember it, unless it has just been told of another. Returns how long that has to wait, if it has.

@@ -14,6 +14,9 @@ use crate::{Caller, NodeId};
 /// Largest frame accepted, in bytes: a full batch of log entries with room to spare. Larger things travel in chunks.
 pub const FRAME_LIMIT: usize = 16 << 20;
 
+/// Frames that are sent together are written once they have so many bytes.
+const WRITE_BYTES: usize = 64 << 10;
+
 /// What a connection is for; one ALPN each, so that a caller is judged before its first byte is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Protocol {
@@ -151,6 +154,22 @@ impl Sender {
         send_frame(&mut self.0, frame).await
     }
 
+    /// Sends frames in their order, many with one write.
+    ///
+    /// # Errors
+    /// [`ChannelError`].
+    pub async fn send_all(&mut self, frames: impl Iterator<Item = impl AsRef<[u8]>>) -> Result<(), ChannelError> {
+        let mut buffer = BytesMut::new();
+        for frame in frames {
+            append_frame(&mut buffer, frame.as_ref())?;
+            if buffer.len() >= WRITE_BYTES {
+                self.0.write_all_buf(&mut buffer).await?;
+            }
+        }
+        self.0.write_all(&buffer).await?;
+        Ok(self.0.flush().await?)
+    }
+
     /// As [`Channel::finish`].
     ///
     /// # Errors
@@ -160,13 +179,19 @@ impl Sender {
     }
 }
 
-async fn send_frame(writer: &mut (impl AsyncWrite + Unpin), frame: &[u8]) -> Result<(), ChannelError> {
+fn append_frame(buffer: &mut BytesMut, frame: &[u8]) -> Result<(), ChannelError> {
     if frame.len() > FRAME_LIMIT {
         return Err(ChannelError::TooLarge(frame.len()));
     }
-    let mut buffer = BytesMut::with_capacity(4 + frame.len());
+    buffer.reserve(4 + frame.len());
     buffer.extend_from_slice(&(frame.len() as u32).to_le_bytes());
     buffer.extend_from_slice(frame);
+    Ok(())
+}
+
+async fn send_frame(writer: &mut (impl AsyncWrite + Unpin), frame: &[u8]) -> Result<(), ChannelError> {
+    let mut buffer = BytesMut::new();
+    append_frame(&mut buffer, frame)?;
     writer.write_all(&buffer).await?;
     Ok(writer.flush().await?)
 }

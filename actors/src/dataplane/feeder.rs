@@ -33,13 +33,13 @@ use crate::routes::{Published, changes};
 use crate::rpc;
 use net::calls::ANNOUNCE;
 use node_api::informer::{Changes, Key};
-use node_api::{Api, Face, Informer};
+use node_api::{Api, Face, Informer, Object};
 use supervisor::{Error, Next, Rules, Work};
 
 /// After so long all is told anew: repairs whatever was lost.
 const RETELL: Duration = Duration::from_secs(600);
 
-/// How long one order may take: the data plane reads them as they come.
+/// How long the orders of one change may take: the data plane reads them as they come.
 const ORDER_LIMIT: Duration = Duration::from_secs(10);
 
 /// How long announcing may take.
@@ -76,10 +76,9 @@ impl Feeder {
     /// Feeds the data plane of this context's node, whose pods are this kubelet's. Within a tokio runtime.
     pub fn new(context: Arc<Context>, api: &Api, kubelet: Arc<KubeletContext>) -> Self {
         let some = |kind: &'static Kind, which: &[_]| Informer::start(api.of(Face::Proxy), kind, "", which);
-        let informer = |kind| some(kind, &[]);
         let collections = [
-            (ObjectKind::Service, informer(&kinds::service::SERVICE)),
-            (ObjectKind::EndpointSlice, informer(&kinds::endpoint_slice::ENDPOINT_SLICE)),
+            (ObjectKind::Service, kubelet.references.services().clone()),
+            (ObjectKind::EndpointSlice, some(&kinds::endpoint_slice::ENDPOINT_SLICE, &[])),
             (ObjectKind::Pod, kubelet.pods.bound().clone()),
             (ObjectKind::Excluded, some(&kinds::node::NODE, &[("labelSelector", EXCLUDED)])),
         ];
@@ -179,11 +178,7 @@ impl Feeder {
                 News::Routes => {
                     let Some(newest) = routes.borrow_and_update().clone() else { continue };
                     match &routed {
-                        Some(before) => {
-                            for order in changed_routes(before, &newest) {
-                                send(orders, order).await?;
-                            }
-                        }
+                        Some(before) => send_all(orders, changed_routes(before, &newest)).await?,
                         None => tell_routes(orders, &newest).await?,
                     }
                     routed = Some(newest);
@@ -194,15 +189,9 @@ impl Feeder {
                     send(orders, pools(known.as_deref())).await?;
                     policies.set_dns(known.as_deref().map(dns).unwrap_or_default());
                 }
-                News::Policies(told) => {
-                    for order in told {
-                        send(orders, order).await?;
-                    }
-                }
+                News::Policies(told) => send_all(orders, told).await?,
                 News::Objects((kind, informer), keys) => {
-                    for key in keys {
-                        send(orders, self.order(*kind, informer, &key)).await?;
-                    }
+                    send_all(orders, keys.into_iter().map(|key| self.order(*kind, informer, key))).await?;
                 }
             }
         }
@@ -224,24 +213,17 @@ impl Feeder {
         send(orders, Order::Begin).await?;
         send(orders, pools(feed)).await?;
         for ((kind, informer), changes) in self.collections.iter().zip(&mut changes) {
-            // Without objects there would be nothing to wait for.
-            if informer.list().is_empty() {
-                continue;
-            }
-            for key in changes.next().await {
-                send(orders, self.order(*kind, informer, &key)).await?;
-            }
+            send_all(orders, changes.take().into_iter().map(|key| self.order(*kind, informer, key))).await?;
         }
         send(orders, Order::Synced).await?;
         Ok(changes)
     }
 
-    fn order(&self, kind: ObjectKind, informer: &Informer, (namespace, name): &Key) -> Order {
-        let found = informer.get(namespace, name);
-        let json = found.and_then(|found| match kind {
-            ObjectKind::Service => Some(trimmed(&found, self.context.config.allow_external_ips)),
-            ObjectKind::EndpointSlice => Some(trimmed(&found, true)),
-            ObjectKind::Pod => host_ports(&found).map(|ports| ports.write()),
+    fn order(&self, kind: ObjectKind, informer: &Informer, key: Key) -> Order {
+        let json = informer.look(&key, |found| match kind {
+            ObjectKind::Service => Some(trimmed(found, self.context.config.allow_external_ips)),
+            ObjectKind::EndpointSlice => Some(trimmed(found, true)),
+            ObjectKind::Pod => host_ports(found.value()).map(|ports| ports.write()),
             ObjectKind::Excluded => Some(Vec::new()),
             // No object: see `pools`.
             ObjectKind::Pools => None,
@@ -250,7 +232,8 @@ impl Feeder {
             // Told by themselves.
             ObjectKind::Route | ObjectKind::Certificate | ObjectKind::ClusterPolicy => None,
         });
-        Order::Object { object: ObjectRef { kind, namespace: namespace.clone(), name: name.clone() }, json }
+        let (namespace, name) = key;
+        Order::Object { object: ObjectRef { kind, namespace, name }, json: json.flatten() }
     }
 
     fn node(&self, feed: &Feed) -> Option<NodeFacts> {
@@ -299,7 +282,11 @@ impl Feeder {
 }
 
 async fn send(orders: &mut LinkOrders, order: Order) -> Result<(), Error> {
-    Ok(timeout(ORDER_LIMIT, orders.send(order)).await??)
+    send_all(orders, [order]).await
+}
+
+async fn send_all(orders: &mut LinkOrders, all: impl IntoIterator<Item = Order>) -> Result<(), Error> {
+    Ok(timeout(ORDER_LIMIT, orders.send(all)).await??)
 }
 
 /// The addresses of load balancers, which the feed has.
@@ -317,9 +304,7 @@ pub(crate) fn dns(feed: &Feed) -> Vec<IpAddr> {
 /// Tells all routes and certificates: what is not among them is gone.
 async fn tell_routes(orders: &mut LinkOrders, routes: &Published) -> Result<(), Error> {
     send(orders, Order::BeginOf(ObjectKind::ROUTES.to_vec())).await?;
-    for order in changed_routes(&Published::new(), routes) {
-        send(orders, order).await?;
-    }
+    send_all(orders, changed_routes(&Published::new(), routes)).await?;
     send(orders, Order::Synced).await
 }
 
@@ -343,13 +328,14 @@ fn peer(member: &Member) -> PeerFacts {
 
 /// Without what tells of writers and tools, which voters of the release before send along. Addresses that a Service claims for itself are
 /// served where they are allowed only.
-fn trimmed(object: &Value, external: bool) -> Vec<u8> {
-    let has = |place: &str| object.pointer(place).is_some();
-    let claims = !external && has("/spec/externalIPs");
-    if !claims && !has("/metadata/managedFields") && !has("/metadata/annotations") {
-        return object.to_string().into_bytes();
+fn trimmed(object: &Object, external: bool) -> Vec<u8> {
+    // Voters write the names of fields without escapes. One that stands elsewhere only costs time.
+    let may_have = |field: &str| object.json().contains(field);
+    let claims = !external && may_have("externalIPs");
+    if !claims && !may_have("managedFields") && !may_have("annotations") {
+        return object.json().into();
     }
-    let mut object = object.clone();
+    let mut object = Value::clone(object.value());
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("managedFields");
         metadata.remove("annotations");

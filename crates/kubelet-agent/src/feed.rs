@@ -50,6 +50,9 @@ async fn follow_pods(kubelet: &KubeletContext) {
     let synced = async {
         kubelet.pods.wait_synced().await;
         wake_all(kubelet);
+        // Containers wait for their variables.
+        kubelet.references.services().wait_synced().await;
+        wake_all(kubelet);
     };
     let follow = async {
         loop {
@@ -193,7 +196,11 @@ async fn save(kubelet: &Arc<KubeletContext>) {
     let mut changes = kubelet.pods.changes();
     loop {
         let saved = kubelet.clone();
-        let write = move || saved.last_known.save(saved.pods.list(), saved.references.objects());
+        let write = move || {
+            let pods = saved.pods.list();
+            let objects = saved.references.objects(&pods);
+            saved.last_known.save(pods, objects)
+        };
         let written = super::volumes::mounts::blocking(write).await;
         if let Err(error) = written {
             warn!(error, "this node's pods not written down; after a reboot without a quorum they are not run");

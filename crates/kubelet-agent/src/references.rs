@@ -100,7 +100,7 @@ impl Watched {
         let claims = wanted(&PERSISTENT_VOLUME_CLAIM, namespace, &needs.claims);
         let volumes = wanted(&PERSISTENT_VOLUME, "", &bound_to(&claims));
         self.drop_unused(&pod.metadata.uid, &used);
-        References { config_maps, secrets, claims, volumes, services: self.services_of(namespace) }
+        References { config_maps, secrets, claims, volumes, services: self.services_of(pod) }
     }
 
     /// A pod is gone: what only it used is followed no longer.
@@ -112,11 +112,17 @@ impl Watched {
         });
     }
 
-    /// All that is followed, as it is now known.
-    pub fn objects(&self) -> Vec<Arc<Value>> {
+    /// All Services of the cluster, as proxies see them.
+    pub fn services(&self) -> &Informer {
+        &self.services
+    }
+
+    /// All that these pods, which are the node's, need to start, as it is now known.
+    pub fn objects(&self, pods: &[Arc<Value>]) -> Vec<Arc<Value>> {
+        let services = self.services_in(&pods.iter().map(|pod| meta::namespace(pod)).collect());
         let followed = self.followed.lock();
         let objects = followed.iter().filter_map(|((_, namespace, name, _), one)| one.informer.get(namespace, name));
-        objects.chain(self.services.list()).collect()
+        objects.chain(services).collect()
     }
 
     /// Returns when something has become known or changed since.
@@ -124,15 +130,23 @@ impl Watched {
         self.changed.notified().await;
     }
 
-    fn services_of(&self, namespace: &str) -> Option<Vec<Arc<Value>>> {
-        let kubernetes = |service: &Value| meta::namespace(service) == "default" && meta::name(service) == "kubernetes";
-        let is_wanted = |service: &Value| meta::namespace(service) == namespace || kubernetes(service);
-        let services = match self.services.synced() {
-            true => return Some(self.services.select(is_wanted)),
-            false if self.last_known.is_loaded() => self.last_known.objects("Service"),
-            false => return None,
-        };
-        Some(services.into_iter().filter(|service| is_wanted(service)).collect())
+    /// Only the Services of the last known pods were written down: a pod that came from the API since waits until all have.
+    fn services_of(&self, pod: &Pod) -> Option<Vec<Arc<Value>>> {
+        let cannot_wait = self.old.contains(&pod.metadata.uid) || pod.metadata.resource_version.is_empty();
+        let are_known = self.services.synced() || (cannot_wait && self.last_known.is_loaded());
+        are_known.then(|| self.services_in(&BTreeSet::from([&*pod.metadata.namespace])))
+    }
+
+    /// What pods of these namespaces have variables for: their Services, and the API's.
+    fn services_in(&self, namespaces: &BTreeSet<&str>) -> Vec<Arc<Value>> {
+        let (home, name) = ("default", "kubernetes");
+        if self.services.synced() {
+            let api = self.services.get(home, name).filter(|_| !namespaces.contains(home));
+            return namespaces.iter().flat_map(|namespace| self.services.within(namespace)).chain(api).collect();
+        }
+        let is_api = |service: &Value| (meta::namespace(service), meta::name(service)) == (home, name);
+        let known = self.last_known.objects("Service").into_iter();
+        known.filter(|service| namespaces.contains(meta::namespace(service)) || is_api(service)).collect()
     }
 
     /// A claim of the same name may be another one by the time the next pod comes: what a pod is to keep its data in is

@@ -12,7 +12,7 @@ use kubelet::observed::NodeFacts;
 use kubelet::{Config, config, root::Root};
 use net::pod::{PodNetwork, PodNetworkConfig, packet_size};
 use net::seal::SealKey;
-use node_api::{Api, Informer};
+use node_api::{Api, Face, Informer};
 use parking_lot::{Mutex, RwLock};
 use runtime::ContainerRuntime;
 use supervisor::{ActorSystem, Handle};
@@ -153,7 +153,7 @@ fn kubelet_context(setup: Setup) -> KubeletContext {
     let csi = Csi::new(facts.root.clone());
     let Setup { name, api, runtime, .. } = setup;
     let selector = format!("spec.nodeName={name}");
-    let services = Informer::start(api.clone(), &SERVICE, "", &[]);
+    let services = Informer::start(api.of(Face::Proxy), &SERVICE, "", &[]);
     let pods = Pods::new(Informer::start(api.clone(), &POD, "", &[("fieldSelector", &selector)]));
     let last_known = PodStore::open(setup.data_dir.join(store::NAME), SealKey::from_bytes(setup.disk_key));
     let last_known = Arc::new(last_known);

@@ -53,14 +53,15 @@ pub struct Members {
     pub dial: Arc<dyn Dial>,
     /// Whom to ask.
     pub voters: Voters,
-    /// Where in the list of voters to start: the one that answered last.
+    /// Where in the list of voters to start: the one that answered last. At first it goes by the name, so that voters share the nodes.
     first: AtomicUsize,
 }
 
 impl Members {
     /// Puts the parts together.
     pub fn new(name: String, local: Local, dial: Arc<dyn Dial>, voters: Voters) -> Self {
-        Self { name, local, dial, voters, first: AtomicUsize::new(0) }
+        let first = AtomicUsize::new(name.bytes().map(usize::from).sum());
+        Self { name, local, dial, voters, first }
     }
 
     fn client(&self, face: Face) -> Option<Client> {
@@ -183,31 +184,35 @@ fn list(kind: &Kind, items: &Items) -> Value {
 pub(super) async fn follow(client: &Client, call: Call) -> Result<LocalFeed, ApiError> {
     let parameters: Vec<(&str, &str)> = call.parameters.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
     let feed = client.watch(call.kind, &call.namespace, &parameters).await?;
-    Ok(LocalFeed { kind: call.kind, face: call.face, feed })
+    Ok(LocalFeed { kind: call.kind, face: call.face, feed: Some(feed) })
 }
 
 /// News of a collection of this node's own API.
 pub(super) struct LocalFeed {
     kind: &'static Kind,
     face: Face,
-    feed: Box<ApiFeed>,
+    /// Until it has ended.
+    feed: Option<Box<ApiFeed>>,
 }
 
 impl LocalFeed {
-    pub(super) async fn next(&mut self) -> Option<Vec<News>> {
-        let changes = self.feed.next().await?;
+    async fn next(&mut self) -> Option<Vec<News>> {
+        let changes = self.changes().await?;
         Some(changes.into_iter().map(|change| self.news(change)).collect())
     }
 
-    /// The next news as they are told to members.
-    pub(super) async fn next_told(&mut self, encoded: &Encoded) -> Option<Vec<Bytes>> {
-        let changes = self.feed.next().await?;
-        Some(changes.into_iter().map(|change| self.told(change, encoded)).collect())
+    /// The next changes; `None` from the end on. Nothing is lost where this is dropped.
+    pub(super) async fn changes(&mut self) -> Option<Vec<Change>> {
+        let changes = self.feed.as_mut()?.next().await;
+        self.feed.take_if(|_| changes.is_none());
+        changes
     }
 
-    fn told(&self, change: Change, encoded: &Encoded) -> Bytes {
+    /// A change as it is told to members.
+    pub(super) fn told(&self, change: Change, encoded: &Encoded) -> Bytes {
         match &change {
-            Change::Added(record) | Change::Modified(record) => {
+            // What a kubelet follows is its own, as a rule.
+            Change::Added(record) | Change::Modified(record) if self.face != Face::Kubelet => {
                 let (kind, face, record) = (self.kind, self.face, record.clone());
                 encoded.of(kind, face, &record, || Told::from(self.news(change)))
             }
@@ -218,12 +223,12 @@ impl LocalFeed {
     fn news(&self, change: Change) -> News {
         match change {
             Change::Added(record) | Change::Modified(record) => {
-                News::Put(shown(self.face, object::served(self.kind, &record)))
+                News::Put(shown(self.face, object::served(self.kind, &record)).into())
             }
             Change::Deleted(record, revision) => {
                 let mut gone = object::decode_at(&record, revision);
                 self.kind.from_storage(&mut gone);
-                News::Gone(shown(self.face, gone))
+                News::Gone(shown(self.face, gone).into())
             }
             Change::Bookmark { revision, initial } => News::Bookmark { revision: revision.0, initial },
             Change::Failed(error) => News::Failed(error),

@@ -9,8 +9,8 @@ use store::{Key, Recent, Record, Revision};
 
 use super::wire::{Face, Told};
 
-/// Bytes that are kept, and for how long: what changes while the slowest member is told.
-const KEPT: usize = 2 << 20;
+/// Bytes that are kept, and for how long: 5,000 Services and their endpoints, for members that start at once.
+const KEPT: usize = 8 << 20;
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
 /// An object at a revision, as this group and version have it, and who is told.
@@ -66,7 +66,7 @@ mod tests {
             };
             encoded.of(&NODE, face, &record, || {
                 made += 1;
-                Told::Put(json!(made))
+                Told::Put(json!(made).into())
             })
         };
         let expect =

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::{kinds::Kind, meta};
+use api::kinds::Kind;
 use futures::StreamExt;
 use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 use tracing::{debug, warn};
 
 use super::client::Api;
+use super::object::Object;
 use super::wire::News;
 
 /// Wait after a watch that failed; doubles up to [`LONGEST_WAIT`], spread by a random part.
@@ -52,7 +53,7 @@ impl Drop for Ending {
 }
 
 struct Shared {
-    objects: RwLock<BTreeMap<Key, Arc<Value>>>,
+    objects: RwLock<BTreeMap<Key, Object>>,
     /// Whether the whole collection was seen once.
     synced: watch::Sender<bool>,
     followers: Mutex<Vec<Weak<Follower>>>,
@@ -120,22 +121,29 @@ impl Informer {
 
     /// An object, as last seen.
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<Value>> {
-        self.shared.objects.read().get(&(namespace.to_owned(), name.to_owned())).cloned()
+        self.look(&(namespace.to_owned(), name.to_owned()), |object| object.value().clone())
+    }
+
+    /// What is made of an object, as last seen. Nothing changes meanwhile.
+    pub fn look<T>(&self, key: &Key, look: impl FnOnce(&Object) -> T) -> Option<T> {
+        self.shared.objects.read().get(key).map(look)
     }
 
     /// The first object that is so, as last seen.
     pub fn find(&self, is: impl Fn(&Value) -> bool) -> Option<Arc<Value>> {
-        self.shared.objects.read().values().find(|object| is(object)).cloned()
+        self.shared.objects.read().values().map(Object::value).find(|object| is(object)).cloned()
     }
 
-    /// All objects that are so, as last seen.
-    pub fn select(&self, is: impl Fn(&Value) -> bool) -> Vec<Arc<Value>> {
-        self.shared.objects.read().values().filter(|object| is(object)).cloned().collect()
+    /// The objects of a namespace, as last seen.
+    pub fn within(&self, namespace: &str) -> Vec<Arc<Value>> {
+        let objects = self.shared.objects.read();
+        let from = objects.range((namespace.to_owned(), String::new())..);
+        from.take_while(|((of, _), _)| of == namespace).map(|(_, object)| object.value().clone()).collect()
     }
 
     /// All objects, as last seen.
     pub fn list(&self) -> Vec<Arc<Value>> {
-        self.shared.objects.read().values().cloned().collect()
+        self.shared.objects.read().values().map(Object::value).cloned().collect()
     }
 
     /// Whether the whole collection was seen once: only then does an absence say anything.
@@ -252,7 +260,7 @@ impl Follow {
                     if let Some(present) = present {
                         present.insert(key.clone());
                     }
-                    self.put(&key, object, &mut changed);
+                    self.put(key, object, &mut changed);
                 }
                 News::Gone(object) => {
                     let key = self.note(&object);
@@ -279,21 +287,24 @@ impl Follow {
     }
 
     /// The key of an object, its revision noted unless objects of the state at the start, which come in key order.
-    fn note(&mut self, object: &Value) -> Key {
-        if let (Some(seen), Ok(revision)) = (self.seen, meta::resource_version(object).parse::<u64>())
+    fn note(&mut self, object: &Object) -> Key {
+        let (key, revision) = object.identity();
+        if let (Some(seen), Some(revision)) = (self.seen, revision)
             && *self.shared.synced.borrow()
         {
             self.seen = Some(seen.max(revision));
         }
-        (meta::namespace(object).to_owned(), meta::name(object).to_owned())
+        key
     }
 
-    fn put(&self, key: &Key, object: Value, changed: &mut BTreeSet<Key>) {
+    fn put(&self, key: Key, object: Object, changed: &mut BTreeSet<Key>) {
         let mut objects = self.shared.objects.write();
-        if objects.get(key).is_none_or(|known| **known != object) {
-            objects.insert(key.clone(), Arc::new(object));
-            changed.insert(key.clone());
+        match objects.get_mut(&key) {
+            Some(known) if *known == object => return,
+            Some(known) => *known = object,
+            None => drop(objects.insert(key.clone(), object)),
         }
+        changed.insert(key);
     }
 
     /// Forgets what was not in the state at the start.

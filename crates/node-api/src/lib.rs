@@ -10,6 +10,8 @@ pub mod client;
 mod encoded;
 pub mod events;
 pub mod informer;
+mod object;
+mod pace;
 pub mod server;
 mod shown;
 pub mod wire;
@@ -17,6 +19,7 @@ pub mod wire;
 pub use backend::{Backend, Members};
 pub use client::Api;
 pub use informer::{Changes, Informer, Key};
+pub use object::Object;
 pub use server::Server;
 pub use wire::{Call, Face, News};
 

@@ -1,23 +1,31 @@
 //! The voter's side: answers a member's questions through the pipeline, as that member's user. Main type: [`Server`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use api::kinds::endpoint_slice::ENDPOINT_SLICE;
 use apiserver::ApiError;
+use apiserver::verbs::watch::Change;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use net::calls::{API_CALL, API_WATCH};
 use net::{Caller, Channel, Method, NodeId};
 use tokio::sync::Semaphore;
+use tokio::time::sleep;
 use tracing::debug;
 
 use super::backend::{Local, LocalFeed, answer, follow};
 use super::encoded::Encoded;
+use super::pace::{Pace, coalesced};
 use super::wire::{Call, REQUEST_LIMIT, Reply, Request, Told};
 use supervisor::Error;
 
-/// Questions of all members that are answered at a time, watches included: 200 nodes with some 40 watched collections
-/// each (kinds, and the ConfigMaps and Secrets of their pods).
-const EXCHANGES: usize = 8192;
+/// Questions of all members that are answered at a time, watches included: 3,000 nodes with some 40 watched collections
+/// each (kinds, and the ConfigMaps and Secrets of their pods). Who is one too many asks another voter.
+const EXCHANGES: usize = 1 << 17;
+
+/// Changes that wait for the end of a pause; more end it.
+const GATHERED_MAX: usize = 2048;
 
 /// News that are sent in one frame, in bytes, unless one alone is larger.
 const FRAME_BYTES: usize = 256 << 10;
@@ -32,6 +40,7 @@ pub struct Server {
     name_of: NameOf,
     places: Arc<Semaphore>,
     encoded: Arc<Encoded>,
+    pace: Arc<Pace>,
 }
 
 impl std::fmt::Debug for Server {
@@ -43,7 +52,13 @@ impl std::fmt::Debug for Server {
 impl Server {
     /// Answers from this API; members' names come from the replicated membership.
     pub fn new(local: Local, name_of: NameOf) -> Self {
-        Self { local, name_of, places: Arc::new(Semaphore::new(EXCHANGES)), encoded: Arc::default() }
+        Self {
+            local,
+            name_of,
+            places: Arc::new(Semaphore::new(EXCHANGES)),
+            encoded: Arc::default(),
+            pace: Arc::default(),
+        }
     }
 
     /// Whether this is for here.
@@ -72,12 +87,16 @@ impl Server {
             (false, client) => {
                 let reply = match client {
                     None => Reply::Elsewhere,
-                    Some(client) => reply(answer(&client, call).await),
+                    Some(client) => reply(Box::pin(answer(&client, call)).await),
                 };
                 send(&mut channel, &reply).await?;
             }
             (true, None) => send(&mut channel, &[Told::Elsewhere]).await?,
-            (true, Some(client)) => stream(channel, follow(&client, call).await, &self.encoded).await?,
+            (true, Some(client)) => {
+                let pace = std::ptr::eq(call.kind, &ENDPOINT_SLICE).then(|| Pace::clone(&self.pace));
+                // Boxed, or each watch would keep the room of a request for as long as it lasts.
+                stream(channel, Box::pin(follow(&client, call)).await, &self.encoded, pace).await?;
+            }
         }
         Ok(())
     }
@@ -96,7 +115,12 @@ async fn send(channel: &mut Channel, what: &(impl serde::Serialize + ?Sized)) ->
 }
 
 /// Sends news as they come; the asker's end of its direction ends it.
-async fn stream(channel: Channel, feed: Result<LocalFeed, ApiError>, encoded: &Encoded) -> Result<(), Error> {
+async fn stream(
+    channel: Channel,
+    feed: Result<LocalFeed, ApiError>,
+    encoded: &Encoded,
+    pace: Option<Pace>,
+) -> Result<(), Error> {
     let (mut asker, mut sender) = channel.split();
     let mut feed = match feed {
         Ok(feed) => feed,
@@ -107,16 +131,36 @@ async fn stream(channel: Channel, feed: Result<LocalFeed, ApiError>, encoded: &E
     };
     // The asker knows at once that it is answered, however long the first news take.
     sender.send(b"[]").await?;
+    let mut pause = None;
     loop {
-        let news = tokio::select! {
-            news = feed.next_told(encoded) => news,
+        let changes = tokio::select! {
+            changes = gather(&mut feed, pause) => changes,
             _ = asker.receive() => return Ok(()),
         };
-        let Some(news) = news else { return Ok(sender.finish().await?) };
+        let Some(changes) = changes else { return Ok(sender.finish().await?) };
+        let news: Vec<Bytes> = changes.into_iter().map(|change| feed.told(change, encoded)).collect();
         for frame in frames(&news) {
             sender.send(&frame).await?;
         }
+        pause = pace.as_ref().map(Pace::pause);
     }
+}
+
+/// The changes of a pause, or the first after it. They are read as they come: a watch that lags for long ends.
+async fn gather(feed: &mut LocalFeed, pause: Option<Duration>) -> Option<Vec<Change>> {
+    let Some(pause) = pause else { return feed.changes().await };
+    let mut gathered = Vec::new();
+    let read = async {
+        while gathered.len() < GATHERED_MAX {
+            gathered.extend(feed.changes().await?);
+        }
+        Some(())
+    };
+    tokio::select! {
+        _ = read => {}
+        () = sleep(pause) => {}
+    }
+    if gathered.is_empty() { feed.changes().await } else { Some(coalesced(gathered)) }
 }
 
 /// JSON arrays of news, near [`FRAME_BYTES`] each.
@@ -147,7 +191,8 @@ mod tests {
     #[test]
     fn news_travel_in_frames_of_bounded_size() {
         let large = json!({ "data": "x".repeat(FRAME_BYTES * 2 / 3) });
-        let news = [Told::Put(large.clone()), Told::Put(large), Told::Bookmark { revision: 1, initial: true }];
+        let news =
+            [Told::Put(large.clone().into()), Told::Put(large.into()), Told::Bookmark { revision: 1, initial: true }];
         let frames = frames(&news.map(|told| Encoded::anew(&told)));
         let pieces: Vec<usize> =
             frames.iter().map(|frame| serde_json::from_slice::<Vec<Told>>(frame).unwrap().len()).collect();

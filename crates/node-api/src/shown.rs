@@ -2,7 +2,7 @@
 //!
 //! Every node follows all pods of the cluster where there are network policies. What else is in a pod, such as the values of its
 //! variables, is only for the node that runs it. And every node follows all EndpointSlices, of which half is nothing to a proxy: who wrote them, and
-//! the names of pods.
+//! the names of pods. No part of a node looks at managed fields.
 
 use serde_json::{Map, Value};
 
@@ -31,16 +31,15 @@ pub(super) fn shown(face: Face, mut object: Value) -> Value {
     match face {
         Face::Policies if !is_policy => keep(&mut object, FOR_POLICIES),
         Face::Proxy => spare(&mut object),
-        Face::Policies | Face::Kubelet => {}
+        Face::Policies | Face::Kubelet => api::meta::set(&mut object, "managedFields", None),
     }
     object
 }
 
 /// Takes out what no proxy looks at.
 fn spare(object: &mut Value) {
-    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
-        metadata.remove("managedFields");
-        metadata.remove("annotations");
+    if let Some(metadata) = object.get_mut("metadata") {
+        keep(metadata, METADATA.1);
     }
     for endpoint in object.get_mut("endpoints").and_then(Value::as_array_mut).into_iter().flatten() {
         endpoint.as_object_mut().map(|endpoint| endpoint.remove("targetRef"));
@@ -88,7 +87,7 @@ mod tests {
         });
         assert_eq!(shown(Face::Policies, pod.clone()), expect);
         assert_eq!(shown(Face::Kubelet, pod.clone()), pod);
-        let policy = json!({ "kind": "NetworkPolicy", "spec": { "podSelector": {} } });
+        let policy = json!({ "kind": "NetworkPolicy", "metadata": {}, "spec": { "podSelector": {} } });
         assert_eq!(shown(Face::Policies, policy.clone()), policy);
     }
 
@@ -101,6 +100,6 @@ mod tests {
         stored["endpoints"][0]["targetRef"] = json!({ "kind": "Pod", "name": "a-1" });
         (stored["metadata"]["managedFields"], stored["metadata"]["annotations"]) = (json!([{}]), json!({ "a": "b" }));
         assert_eq!(shown(Face::Proxy, stored.clone()), slice(&endpoint));
-        assert_eq!(shown(Face::Kubelet, stored.clone()), stored);
+        assert_eq!(shown(Face::Kubelet, stored)["metadata"], json!({ "name": "a", "annotations": { "a": "b" } }));
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::kinds::{config_map::CONFIG_MAP, node::NODE, pod::POD, secret::SECRET};
+use api::kinds::{config_map::CONFIG_MAP, endpoint_slice::ENDPOINT_SLICE, node::NODE, pod::POD, secret::SECRET};
+use futures::StreamExt;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -99,4 +100,25 @@ async fn a_mirror_follows_over_the_loss_of_voters_and_forgets_what_went_meanwhil
     line.set(0, Some(cluster.server.clone()));
     cluster.create(&NODE, "", &node("n3")).await;
     until("n3 is seen", || informer.get("", "n3").is_some()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_a_slice_that_changes_all_the_time_a_node_hears_the_last() {
+    let cluster = Cluster::start().await;
+    let api = Line::new(vec![Some(cluster.server.clone())]).api().of(Face::Proxy);
+    let mut slice = json!({
+        "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": { "name": "s" }, "addressType": "IPv4", "endpoints": [],
+    });
+    slice = cluster.create(&ENDPOINT_SLICE, "kube-system", &slice).await;
+    let news = api.watch(&ENDPOINT_SLICE, "kube-system", &[]).await.unwrap();
+    let mut turns = news.flat_map(futures::stream::iter).map(|news| match news {
+        super::News::Put(slice) => slice.value()["metadata"]["labels"]["turn"].clone(),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(turns.next().await, Some(Value::Null));
+    for turn in 1..=100 {
+        slice["metadata"]["labels"] = json!({ "turn": turn.to_string() });
+        slice = cluster.admin.update(&ENDPOINT_SLICE, "", &slice).await.unwrap();
+    }
+    assert_eq!(turns.next().await, Some(json!("100")));
 }

@@ -10,6 +10,8 @@ use auth::User;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::object::Object;
+
 /// Version of what this file describes.
 pub const VERSION: u32 = 1;
 
@@ -132,9 +134,9 @@ pub enum Reply {
 #[serde(rename_all = "camelCase")]
 pub enum Told {
     /// It is there, like this.
-    Put(Value),
+    Put(Object),
     /// It is gone, or wanted no longer; as it was.
-    Gone(Value),
+    Gone(Object),
     /// Nothing up to this revision was missed; `initial` ends the state at the start.
     Bookmark {
         /// Up to where.
@@ -152,9 +154,9 @@ pub enum Told {
 #[derive(Clone, Debug)]
 pub enum News {
     /// It is there, like this.
-    Put(Value),
+    Put(Object),
     /// It is gone, or wanted no longer; as it was.
-    Gone(Value),
+    Gone(Object),
     /// See [`Told::Bookmark`].
     Bookmark {
         /// Up to where.
@@ -272,7 +274,7 @@ mod tests {
             assert_eq!(serde_json::to_string(&told).unwrap(), text);
             assert_eq!(serde_json::from_str::<Told>(text).unwrap(), told);
         };
-        check(Told::Put(json!({})), r#"{"put":{}}"#);
+        check(Told::Put(json!({}).into()), r#"{"put":{}}"#);
         check(Told::Bookmark { revision: 7, initial: true }, r#"{"bookmark":{"revision":7,"initial":true}}"#);
         check(Told::Elsewhere, r#""elsewhere""#);
         assert_eq!(serde_json::to_string(&Reply::Done(json!(1))).unwrap(), r#"{"done":1}"#);

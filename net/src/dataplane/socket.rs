@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tokio::io::BufReader;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
@@ -115,7 +116,7 @@ pub(super) fn bind<T>(path: &Path, listen: impl FnOnce(PathBuf) -> io::Result<T>
 
 fn channel(stream: UnixStream) -> Channel {
     let (reader, writer) = stream.into_split();
-    Channel::new(reader, writer)
+    Channel::new(BufReader::new(reader), writer)
 }
 
 /// A connection that was not greeted on yet, on the data plane's side.
@@ -259,12 +260,12 @@ impl LinkReports {
 pub struct LinkOrders(Sender);
 
 impl LinkOrders {
-    /// As [`Link::send`].
+    /// Gives orders, one after the other.
     ///
     /// # Errors
     /// [`LinkError`].
-    pub async fn send(&mut self, order: Order) -> Result<(), LinkError> {
-        Ok(self.0.send(&order.encode()).await?)
+    pub async fn send(&mut self, orders: impl IntoIterator<Item = Order>) -> Result<(), LinkError> {
+        Ok(self.0.send_all(orders.into_iter().map(|order| order.encode())).await?)
     }
 }
 

@@ -141,6 +141,7 @@ pub enum Order {
         /// Which.
         object: ObjectRef,
         /// What it is, JSON.
+        #[serde(with = "serde_bytes")]
         json: Option<Vec<u8>>,
     },
     /// The list is whole.

@@ -4,7 +4,7 @@ use net::seal::SealKey;
 use serde_json::json;
 
 use super::*;
-use node_api::testing::Line;
+use node_api::testing::{Cluster, Line};
 
 /// A pod of this uid with the claim `c` and the ConfigMap `m`.
 fn pod(uid: &str) -> Value {
@@ -42,6 +42,32 @@ async fn a_new_pod_waits_for_its_own_claims_and_an_old_one_keeps_those_last_know
     };
     assert_eq!(told("old"), [Some(true), Some(true), Some(true)]);
     assert_eq!(told("new"), [Some(true), Some(false), None], "another claim may have been of that name");
+}
+
+#[tokio::test]
+async fn only_services_that_the_nodes_pods_have_variables_for_are_written_down() {
+    let (cluster, dir, kind) = (Cluster::start().await, tempfile::tempdir().unwrap(), &api::kinds::service::SERVICE);
+    for name in ["n", "n2"] {
+        let metadata = json!({ "name": name });
+        let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": metadata });
+        cluster.create(&api::kinds::namespace::NAMESPACE, "", &namespace).await;
+        let spec = json!({ "ports": [{ "port": 80 }] });
+        cluster
+            .create(kind, name, &json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec }))
+            .await;
+    }
+    let last_known = Arc::new(PodStore::open(dir.path().join("pods.sealed"), SealKey::from_bytes([1; 32])));
+    let watched = |api: Api| Watched::new(api.clone(), Informer::start(api, kind, "", &[]), last_known.clone());
+    let (online, pods) = (watched(cluster.here()), vec![Arc::new(pod("old"))]);
+    online.services().wait_synced().await;
+    last_known.save(pods.clone(), online.objects(&pods)).unwrap();
+    assert_eq!(["n", "n2"].map(|name| last_known.object("Service", name, name).is_some()), [true, false]);
+    let offline = watched(Line::new(vec![None]).api());
+    let knows = |uid| {
+        let services = offline.of(&serde_json::from_value(pod(uid)).unwrap()).services?;
+        Some(services.iter().any(|service| meta::name(service) == "n"))
+    };
+    assert_eq!([knows("old"), knows("new")], [Some(true), None]);
 }
 
 #[test]
