@@ -8,8 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
-use tokio::task::spawn_blocking;
-use tokio::time::interval;
 use tracing::warn;
 use wal::{Disk, DiskError, FileDisk, OpenFile};
 
@@ -52,11 +50,9 @@ impl Hooks {
 /// Keeps this process's clock as far off as the hooks say, until it is dropped.
 pub(crate) async fn follow_clock(path: PathBuf) {
     let started = clock::unix_seconds();
-    let mut looks = interval(CLOCK_PERIOD);
     loop {
-        looks.tick().await;
-        let path = path.clone();
-        let ahead = spawn_blocking(move || look(&path)).await.map_or(0, |hooks| hooks.clock_ahead(started));
+        clock::tick(CLOCK_PERIOD).await;
+        let ahead = look(&path).clock_ahead(started);
         if ahead != clock::offset_millis() {
             warn!(ahead_millis = ahead, "the clock is set, for a test");
             clock::set_offset_millis(ahead);

@@ -53,12 +53,11 @@ struct Answer {
 pub(crate) struct Words(Mutex<BTreeMap<NodeId, (Instant, BTreeSet<NodeId>)>>);
 
 impl Words {
-    /// Who lives of these members. One voter's word counts, always the same one's while it speaks: they may disagree for a moment.
-    /// Nobody does where none speaks.
-    pub(crate) fn live(&self, members: impl Iterator<Item = NodeId>, now: Instant) -> BTreeSet<NodeId> {
+    /// Who is silent, if any voter speaks. One voter's word counts, always the same one's while it speaks: they may disagree for a moment.
+    pub(crate) fn silent(&self, now: Instant) -> Option<BTreeSet<NodeId>> {
         let words = self.0.lock();
         let word = words.values().find(|(at, _)| now.saturating_duration_since(*at) < WORD_LASTS);
-        word.map(|(_, silent)| members.filter(|id| !silent.contains(id)).collect()).unwrap_or_default()
+        word.map(|(_, silent)| silent.clone())
     }
 
     /// It does not answer: another one's word counts.
@@ -191,8 +190,9 @@ mod tests {
     fn the_first_voter_that_speaks_says_who_lives() {
         let (words, start) = (Words::default(), Instant::now());
         let check = |after: u64, expect: &[u64]| {
-            let live = words.live((1..=4).map(NodeId), start + Duration::from_secs(after));
-            assert_eq!(live, expect.iter().copied().map(NodeId).collect(), "after {after} s");
+            let silent = words.silent(start + Duration::from_secs(after));
+            let live = (1..=4).filter(|id| silent.as_ref().is_some_and(|silent| !silent.contains(&NodeId(*id))));
+            assert_eq!(live.collect::<Vec<_>>(), expect, "after {after} s");
         };
         check(0, &[]);
         let says = |voter, silent: &[u64], after| {

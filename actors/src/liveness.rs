@@ -6,6 +6,7 @@
 //! gossip: they are asked as soon as one is late.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,7 @@ use net::gossip::Heard;
 use net::{Dial, NodeId, Protocol, calls};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
 use crate::echo;
@@ -78,9 +79,9 @@ pub(crate) async fn follow(
     words: Arc<Words>,
 ) {
     let (answered, asked, asking) = Default::default();
-    let mut witness = Witness { context, heard, words, answered, asked, asking };
-    let mut period = interval(PERIOD);
-    period.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (members, repeated) = (context.peers.changes(), None);
+    let mut witness = Witness { context, heard, words, members, repeated, answered, asked, asking };
+    let mut tick = pin!(clock::tick(PERIOD));
     let (mut rumour, mut is_due) = (BTreeSet::new(), true);
     loop {
         if is_due {
@@ -97,7 +98,10 @@ pub(crate) async fn follow(
                 // A look goes over all members: one after each of many answers would be too much.
                 witness.asking.is_empty()
             }
-            _ = period.tick() => true,
+            () = &mut tick => {
+                tick.set(clock::tick(PERIOD));
+                true
+            }
         };
     }
 }
@@ -106,6 +110,9 @@ struct Witness {
     context: Arc<Context>,
     heard: Arc<Heard>,
     words: Arc<Words>,
+    members: watch::Receiver<u64>,
+    /// Without a vote: who was silent by a voter's word and alive by rumour, at the last look.
+    repeated: Option<(Option<BTreeSet<NodeId>>, BTreeSet<NodeId>)>,
     /// When members answered last.
     answered: BTreeMap<NodeId, Instant>,
     /// When they were asked last.
@@ -117,11 +124,9 @@ impl Witness {
     fn look(&mut self, rumour: &BTreeSet<NodeId>) {
         let (peers, own) = (self.context.peers.load(), self.context.id());
         if peers.get(own).is_none_or(|peer| peer.role != Role::Voter) {
-            // Nothing is decided here: what others say does.
-            let mut live = self.words.live(peers.iter().map(|peer| peer.id), Instant::now());
-            live.extend(rumour);
-            return self.context.liveness.note(live, Instant::now());
+            return self.repeat(rumour);
         }
+        self.repeated = None;
         self.answered.retain(|id, _| peers.get(*id).is_some());
         self.asked.retain(|id, _| peers.get(*id).is_some());
         let before = self.context.liveness.live().borrow().clone();
@@ -141,6 +146,19 @@ impl Witness {
             }
         }
         self.context.liveness.note(live, Instant::now());
+    }
+
+    /// Nothing is decided without a vote: what others say does. All members are gone through only where that is news.
+    fn repeat(&mut self, rumour: &BTreeSet<NodeId>) {
+        let said = (self.words.silent(Instant::now()), rumour.clone());
+        if !self.members.borrow_and_update().has_changed() && self.repeated.as_ref() == Some(&said) {
+            return;
+        }
+        let peers = self.context.peers.load();
+        let is_heard = |id: &NodeId| said.0.as_ref().is_some_and(|silent| !silent.contains(id));
+        let live = peers.iter().map(|peer| peer.id).filter(is_heard).chain(rumour.iter().copied());
+        self.context.liveness.note(live.collect(), Instant::now());
+        self.repeated = Some(said);
     }
 
     fn take(&mut self, id: NodeId, answers: bool, rumour: bool) {

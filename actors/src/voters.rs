@@ -22,6 +22,9 @@ use supervisor::{Error, Next, Rules, Work};
 /// How often the quorum is looked at although nothing was heard; bounds how late a death is noticed.
 const PERIOD: Duration = Duration::from_secs(1);
 
+/// The same while all members are heard and keep up. That one falls silent is news by itself; that its disk was put back is not.
+const PERIOD_AT_REST: Duration = Duration::from_secs(5);
+
 /// Between two looks while a learner catches up.
 const CATCHING_UP: Duration = Duration::from_millis(50);
 
@@ -61,12 +64,20 @@ impl Voters {
             self.raise_features(&view, &members, term).await?;
             self.fold_former(&view, term).await?;
             self.complete_ranges(&view, &members, term).await?;
-            let waits = !quorum.learners.is_subset(&quorum.caught_up);
-            return Ok(Next::After(if waits { CATCHING_UP } else { PERIOD }));
+            return Ok(Next::After(self.pause(&quorum)));
         };
         info!(?step, "quorum changes");
         self.execute(step, &members, term).await?;
         Ok(Next::After(Duration::ZERO))
+    }
+
+    /// Until the next look, where nothing is to be done now.
+    fn pause(&self, quorum: &Quorum) -> Duration {
+        if !quorum.learners.is_subset(&quorum.caught_up) {
+            return CATCHING_UP;
+        }
+        let is_well = quorum.voters.is_subset(&quorum.caught_up) && self.silent_since.lock().is_empty();
+        clock::until_tick(if is_well { PERIOD_AT_REST } else { PERIOD })
     }
 
     async fn raise_features(&self, view: &View, members: &[Member], term: u64) -> Result<(), Error> {

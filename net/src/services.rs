@@ -11,6 +11,7 @@ pub(crate) mod chain;
 pub mod choose;
 pub mod conntrack;
 pub mod frontend;
+mod generation;
 mod host_ports;
 pub(crate) mod listing;
 pub mod nft;

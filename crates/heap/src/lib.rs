@@ -1,4 +1,4 @@
-//! How much memory a process keeps that it does not use. Main functions: [`settle`], [`leave_program`]. The only crate of ours with unsafe
+//! How much memory a process keeps that it does not use. Main functions: [`settle`], [`trim`], [`leave_program`]. The only crate of ours with unsafe
 //! code.
 //!
 //! glibc gives threads eight heaps for each core, and each keeps what its busiest moment took. Spec:
@@ -33,24 +33,42 @@ pub fn settle() {
     }
 }
 
-/// Gives back the program's own code, a part of which is needed only to start: what is used again comes from its file.
-pub fn leave_program() {
-    let Ok(maps) = std::fs::read_to_string("/proc/self/maps") else { return };
-    let here = leave_program as fn() as usize;
-    let Some(code) = maps.lines().find_map(|line| code_at(line, here)) else { return };
-    let start = std::ptr::with_exposed_provenance_mut(code.start);
-    // Where the kernel refuses, all stays as it was.
-    // SAFETY: nobody writes to code, so that pages which are gone come back from the file as they were.
+/// Gives back free pages in the midst of the heaps, too. Whoever allocates meanwhile waits.
+pub fn trim() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: `malloc_trim` takes a number, locks each heap, and touches only what is free.
     #[allow(unsafe_code)]
-    let _ = unsafe { libc::madvise(start, code.len(), libc::MADV_DONTNEED) };
+    let _ = unsafe { libc::malloc_trim(0) };
 }
 
-/// The range of a line of `/proc/self/maps`, if it holds code that was not changed, and this address. See `proc_pid_maps(5)`.
-fn code_at(line: &str, address: usize) -> Option<Range<usize>> {
+/// Gives back the program's own code and tables, a part of which is needed only to start: what is used again comes from its file.
+pub fn leave_program() {
+    let Ok(maps) = std::fs::read_to_string("/proc/self/maps") else { return };
+    for range in unchanged(&maps, leave_program as fn() as usize) {
+        let start = std::ptr::with_exposed_provenance_mut(range.start);
+        // Where the kernel refuses, all stays as it was.
+        // SAFETY: nobody has written to these pages, so that they come back from the file as they were.
+        #[allow(unsafe_code)]
+        let _ = unsafe { libc::madvise(start, range.len(), libc::MADV_DONTNEED) };
+    }
+}
+
+/// The code around this address, and the beginning of its file where that lies just before it. What is read-only behind it the loader wrote to.
+fn unchanged(maps: &str, address: usize) -> Vec<Range<usize>> {
+    let all: Vec<_> = maps.lines().filter_map(mapping).collect();
+    let is_code = |(range, [rights, ..]): &(Range<usize>, [&str; 4])| *rights == "r-xp" && range.contains(&address);
+    let Some(place) = all.iter().position(is_code) else { return Vec::new() };
+    let (code, [_, _, device, inode]) = all[place].clone();
+    let head = all[..place].last().filter(|(_, fields)| *fields == ["r--p", "00000000", device, inode]);
+    head.map(|(range, _)| range.clone()).into_iter().chain([code]).collect()
+}
+
+/// A line of `proc_pid_maps(5)`: its range; rights, offset, device and inode.
+fn mapping(line: &str) -> Option<(Range<usize>, [&str; 4])> {
     let mut fields = line.split_whitespace();
     let (start, end) = fields.next()?.split_once('-')?;
     let range = usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?;
-    (fields.next()? == "r-xp" && range.contains(&address)).then_some(range)
+    Some((range, [fields.next()?, fields.next()?, fields.next()?, fields.next()?]))
 }
 
 #[cfg(test)]
@@ -58,16 +76,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_code_is_given_back_and_comes_back() {
-        let check = |line: &str, expect: Option<Range<usize>>| assert_eq!(code_at(line, 0x2000), expect, "{line}");
-        check("1000-3000 r-xp 00001000 fe:00 7 /usr/bin/mesh (deleted)", Some(0x1000..0x3000));
-        check("1000-2000 r-xp 00001000 fe:00 7 /usr/bin/mesh", None);
-        check("1000-3000 r--p 00001000 fe:00 7 /usr/bin/mesh", None);
-        check("nonsense", None);
+    fn only_what_is_as_in_its_file_is_given_back_and_comes_back() {
         let maps = std::fs::read_to_string("/proc/self/maps").expect("a map");
-        let found = maps.lines().filter_map(|line| code_at(line, leave_program as fn() as usize)).count();
-        assert_eq!(found, 1);
+        assert!(!unchanged(&maps, leave_program as fn() as usize).is_empty());
         leave_program();
-        check("1000-3000 r-xp", Some(0x1000..0x3000));
+        let rest =
+            "2000-3000 r-xp 00001000 fe:00 7 /usr/bin/mesh (deleted)\n3000-4000 r--p 00002000 fe:00 7 /usr/bin/mesh";
+        let rows: [(&str, usize, &[usize]); 6] = [
+            ("1000-2000 r--p 00000000 fe:00 7", 0x2000, &[0x1000, 0x2000]),
+            ("1000-2000 r--p 00000000 fe:00 8", 0x2000, &[0x2000]),
+            ("1000-2000 r--p 00005000 fe:00 7", 0x2000, &[0x2000]),
+            ("1000-2000 rw-p 00000000 fe:00 7", 0x2000, &[0x2000]),
+            ("nonsense", 0x2000, &[0x2000]),
+            ("", 0x3000, &[]),
+        ];
+        for (first, address, expect) in rows {
+            let found = unchanged(&format!("{first}\n{rest}"), address);
+            assert_eq!(found.iter().map(|range| range.start).collect::<Vec<_>>(), expect, "{first}");
+        }
     }
 }

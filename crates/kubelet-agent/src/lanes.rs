@@ -1,6 +1,7 @@
 //! Runs the lanes of a pod's plans, each as a task of its own. Steps are in [`super::steps`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use kubelet::StepResult;
@@ -11,6 +12,9 @@ use tracing::debug;
 use super::context::KubeletContext;
 use super::steps::Steps;
 use super::worker::{PodWorker, Running};
+
+/// Probes that go on as before are moved to the nearest multiple of this, once: those of a second run together then.
+const GRID: Duration = Duration::from_secs(1);
 
 impl PodWorker {
     /// Starts a lane, unless one of its key is in flight that is to be left to run.
@@ -48,7 +52,7 @@ async fn run(mut worker: Arc<PodWorker>, kubelet: Arc<KubeletContext>, lane: Lan
         // It ends with its pod.
         let waiting = Arc::downgrade(&worker);
         drop(worker);
-        sleep_until(began + pause).await;
+        sleep_until(clock::tick_after(began + pause - GRID / 2, GRID)).await;
         let Some(back) = waiting.upgrade() else { return };
         worker = back;
         if !worker.resume(&lane.key, number) {

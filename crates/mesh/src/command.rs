@@ -32,16 +32,11 @@ pub(crate) mod upgrade;
 mod verify;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Result;
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::sleep;
 
 use crate::cli::{BackupCommand, Cli, Command};
-
-/// By then a process has started: what it needed of the program for that is not needed any more.
-const STARTED: Duration = Duration::from_secs(60);
 
 /// Carries out a command line.
 pub(crate) fn run(cli: Cli) -> Result<()> {
@@ -95,9 +90,6 @@ fn long(name: &str, threads: Option<usize>) -> Result<Arc<Runtime>> {
         builder.worker_threads(threads);
     }
     let runtime = Arc::new(builder.enable_all().thread_name(name).build()?);
-    runtime.spawn(async {
-        sleep(STARTED).await;
-        heap::leave_program();
-    });
+    runtime.spawn(crate::memory::give_back());
     Ok(runtime)
 }

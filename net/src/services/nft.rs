@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use super::batch::Batch;
 use super::chain::header;
 use super::frontend::Family;
+use super::generation::generation;
 use super::listing::{Present, UnreadableListing};
 use super::skeleton::{TABLE, listened, version_chain};
 use super::table::Table;
@@ -69,11 +70,13 @@ pub enum Installed {
 #[derive(Clone, Debug)]
 pub struct Nft {
     program: String,
+    /// The chain that was last found to be there, and the generation of the kernel's rules before that.
+    found: Option<(String, u32)>,
 }
 
 impl Default for Nft {
     fn default() -> Self {
-        Self { program: "nft".into() }
+        Self { program: "nft".into(), found: None }
     }
 }
 
@@ -113,15 +116,21 @@ impl Nft {
     ///
     /// # Errors
     /// [`NftError`].
-    pub async fn is_there(&self, table: &Table) -> Result<bool, NftError> {
+    pub async fn is_there(&mut self, table: &Table) -> Result<bool, NftError> {
         self.has_chain(TABLE, &version_chain(table.facts())).await
     }
 
-    /// Whether a table is there and has this chain.
-    pub(crate) async fn has_chain(&self, table: &str, chain: &str) -> Result<bool, NftError> {
-        let place = table.split(' ').chain([chain]);
-        let arguments: Vec<&str> = ["list", "chain"].into_iter().chain(place).collect();
-        present(self.start(&arguments, "").await).map(|there| there.is_some())
+    /// Whether a table is there and has this chain. The program is run only where any rule has changed since it was.
+    pub(crate) async fn has_chain(&mut self, table: &str, chain: &str) -> Result<bool, NftError> {
+        let place = format!("{table} {chain}");
+        let now = generation().map(|generation| (place.clone(), generation));
+        if now.is_some() && now == self.found {
+            return Ok(true);
+        }
+        let arguments: Vec<&str> = ["list", "chain"].into_iter().chain(place.split(' ')).collect();
+        let is_there = present(self.start(&arguments, "").await)?.is_some();
+        self.found = now.filter(|_| is_there);
+        Ok(is_there)
     }
 
     /// Whether the kernel can tell that a process listens at a port: it takes a module that some lack.

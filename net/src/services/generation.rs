@@ -1,0 +1,28 @@
+//! How often nftables' rules were changed, by anybody. Main function: [`generation`].
+//! Spec: `NFT_MSG_GETGEN` in the kernel's `include/uapi/linux/netfilter/nf_tables.h`.
+
+use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
+
+/// Bytes of a netlink header and of nfgenmsg.
+const HEADERS: usize = 20;
+
+/// `NFT_MSG_GETGEN` and `NFT_MSG_NEWGEN` of `NFNL_SUBSYS_NFTABLES`.
+const QUESTION: u16 = 10 << 8 | 16;
+const ANSWER: u16 = 10 << 8 | 15;
+
+/// `NFTA_GEN_ID`, the answer's first attribute.
+const ID: u16 = 1;
+
+/// A number that changes with every transaction in this thread's network namespace, if the kernel tells. It answers within the call.
+pub(super) fn generation() -> Option<u32> {
+    let mut question = [0; HEADERS];
+    question[..4].copy_from_slice(&(HEADERS as u32).to_ne_bytes());
+    question[4..6].copy_from_slice(&QUESTION.to_ne_bytes());
+    question[6..8].copy_from_slice(&netlink_packet_core::NLM_F_REQUEST.to_ne_bytes());
+    let socket = Socket::new(NETLINK_NETFILTER).ok()?;
+    socket.set_non_blocking(true).ok()?;
+    socket.send_to(&question, &SocketAddr::new(0, 0), 0).ok()?;
+    let (answer, _) = socket.recv_from_full().ok()?;
+    let [_, _, _, _, k0, k1, .., t0, t1, a, b, c, d] = *answer.first_chunk::<{ HEADERS + 8 }>()?;
+    ([[k0, k1], [t0, t1]].map(u16::from_ne_bytes) == [ANSWER, ID]).then_some(u32::from_be_bytes([a, b, c, d]))
+}
