@@ -154,7 +154,9 @@ impl Queues {
     fn tell(&self, view: &View, catalog: &Catalog, kind: &'static Kind, old: Option<&Record>, new: Option<&Record>) {
         let Some(subject) = new.or(old) else { return };
         let Some(key) = api::key::parse(&subject.key) else { return };
-        let change = Changed { kind, key, old, new, objects: &self.objects, catalog, former: OnceCell::new(), view };
+        // Before the new one takes its place there.
+        let former = old.and_then(|old| self.objects.known(old)).map_or_else(OnceCell::new, OnceCell::from);
+        let change = Changed { kind, key, old, new, objects: &self.objects, catalog, former, view };
         for (controller, handle) in &self.rows {
             let watches = controller.watches.iter().filter(|watch| watch.kinds.take(kind));
             for key in watches.flat_map(|watch| keys(watch, &change, controller.name)) {

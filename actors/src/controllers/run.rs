@@ -36,6 +36,9 @@ const REST: u32 = 10;
 /// It also rests for so many times as long as carrying it out took, up to this: what is written of many objects is told to every node.
 const REST_AFTER_WRITES: Duration = Duration::from_millis(300);
 
+/// Independent keys that are worked on at a time: their writes share the disks' syncs.
+const WORKERS: usize = 8;
+
 /// See the file's head.
 pub(super) struct Runner {
     controller: &'static Controller,
@@ -156,5 +159,9 @@ impl Work for Runner {
 
     fn run(&self, key: Key) -> BoxFuture<'_, Result<Next, Error>> {
         Box::pin(self.reconcile(key))
+    }
+
+    fn workers(&self) -> usize {
+        if self.controller.has_independent_keys() { WORKERS } else { 1 }
     }
 }

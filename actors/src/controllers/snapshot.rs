@@ -58,8 +58,13 @@ impl Decoded {
     }
 
     fn get(&self, record: &Record) -> Object {
-        let known = self.objects.lock().get(Instant::now(), &record.key).filter(|(at, _)| *at == record.modified);
-        known.map_or_else(|| self.decode(record), |(_, object)| object)
+        self.known(record).unwrap_or_else(|| self.decode(record))
+    }
+
+    /// A record's object, if it was decoded lately.
+    pub(super) fn known(&self, record: &Record) -> Option<Object> {
+        let (at, object) = self.objects.lock().get(Instant::now(), &record.key)?;
+        (at == record.modified).then_some(object)
     }
 
     fn decode(&self, record: &Record) -> Object {
@@ -192,6 +197,11 @@ impl Change for Changed<'_> {
 
     fn after(&self) -> Option<Object> {
         self.new.map(|new| self.objects.get(new))
+    }
+
+    fn may_have(&self, field: &str) -> bool {
+        let mut parts = self.old.into_iter().chain(self.new).flat_map(|record| [&record.body.head, &record.body.tail]);
+        parts.any(|part| str::from_utf8(part).ok().is_none_or(|text| text.contains(field)))
     }
 
     fn removed(&self) -> bool {

@@ -21,6 +21,11 @@ pub trait Change {
     /// What it is; `None` if it was removed.
     fn after(&self) -> Option<Object>;
 
+    /// Whether a field of this name may be anywhere in what it was or is. Of stored objects that is known without decoding them.
+    fn may_have(&self, field: &str) -> bool {
+        [self.before(), self.after()].into_iter().flatten().any(|object| object.to_string().contains(field))
+    }
+
     /// Whether it is there no longer.
     fn removed(&self) -> bool;
 

@@ -45,6 +45,9 @@ fn key_of(kind: &Kind, namespace: &str, name: &str) -> Option<Key> {
 }
 
 fn keys(change: &dyn Change, keys: &mut Vec<Key>) {
+    if !change.removed() && !change.may_have("ownerReferences") && !change.may_have("deletionTimestamp") {
+        return;
+    }
     let (old, new) = (change.before(), change.after());
     let own = || key_of(change.kind(), change.namespace(), change.name());
     let Some(new) = new else {

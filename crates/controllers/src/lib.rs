@@ -140,6 +140,26 @@ pub const CONTROLLERS: &[Controller] = &[
     ttl_after_finished::CONTROLLER,
 ];
 
+/// Those with a key for each workload or node, whose decisions share nothing but what their writes are conditional on. Upstream gives them several
+/// workers, too.
+const INDEPENDENT: &[Controller] = &[
+    deployment::CONTROLLER,
+    endpoint_slice::CONTROLLER,
+    endpoints::CONTROLLER,
+    job::CONTROLLER,
+    node_lifecycle::CONTROLLER,
+    replica_set::CONTROLLER,
+    stateful_set::CONTROLLER,
+];
+
+impl Controller {
+    /// Whether several of its keys may be worked on at a time.
+    #[must_use]
+    pub fn has_independent_keys(&self) -> bool {
+        INDEPENDENT.iter().any(|one| one.name == self.name)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,10 +1,10 @@
 //! The one place that knows restart, watchdog, capacity and observation: [`Host`] runs a [`Work`] over a queue of keys.
 //!
 //! A host is an actix actor whose only message is "look at your queue"; the keys wait in a set beside the mailbox, so a
-//! full mailbox loses nothing. One key runs at a time, as a task on the shared runtime. A panic or a run past its
+//! full mailbox loses nothing. A key runs as a task on the shared runtime, never twice at a time. A panic or a run past its
 //! deadline ends the work, which is built anew from its factory: boot, restart and resync are one path.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +41,11 @@ pub trait Work: Send + Sync + 'static {
 
     /// Level-triggered: may be called at any time, any number of times.
     fn run(&self, key: Self::Key) -> BoxFuture<'_, Result<Next, Error>>;
+
+    /// How many keys may run at a time.
+    fn workers(&self) -> usize {
+        1
+    }
 }
 
 /// One that others hold, too: it outlives its host's restarts.
@@ -49,6 +54,10 @@ impl<W: Work> Work for Arc<W> {
 
     fn run(&self, key: Self::Key) -> BoxFuture<'_, Result<Next, Error>> {
         W::run(self, key)
+    }
+
+    fn workers(&self) -> usize {
+        W::workers(self)
     }
 }
 
@@ -145,7 +154,8 @@ pub struct Host<W: Work> {
     work: Option<Arc<W>>,
     inbox: Inbox<W::Key>,
     queue: Queue<W::Key>,
-    running: bool,
+    /// Keys that run, and whether each was due again meanwhile.
+    running: BTreeMap<W::Key, bool>,
     timer: Option<SpawnHandle>,
     seen: Observation,
     started: Instant,
@@ -167,7 +177,7 @@ impl<W: Work> Host<W> {
             work: None,
             inbox: actor_inbox,
             queue: Queue::default(),
-            running: false,
+            running: BTreeMap::new(),
             timer: None,
             started: Instant::now(),
         });
@@ -184,12 +194,13 @@ impl<W: Work> Host<W> {
         for key in std::mem::take(&mut *self.inbox.lock()) {
             self.queue.add(key, now);
         }
-        if self.running {
-            return;
-        }
-        match self.queue.take(now) {
-            Some(key) => self.run(key, ctx),
-            None => self.arm(now, ctx),
+        // Work that is built anew begins once all runs of the one before have ended.
+        while self.running.len() < self.work.as_ref().map_or(1, |work| work.workers()) {
+            let Some(key) = self.queue.take(now) else { return self.arm(now, ctx) };
+            match self.running.get_mut(&key) {
+                Some(again) => *again = true,
+                None => self.run(key, ctx),
+            }
         }
     }
 
@@ -203,7 +214,7 @@ impl<W: Work> Host<W> {
     }
 
     fn run(&mut self, key: W::Key, ctx: &mut Context<Self>) {
-        self.running = true;
+        self.running.insert(key.clone(), false);
         let work = self.work.get_or_insert_with(|| Arc::new((self.factory)())).clone();
         let (deadline, running_key) = (self.rules.deadline, key.clone());
         let mut task = tokio::spawn(async move { work.run(running_key).await });
@@ -213,7 +224,9 @@ impl<W: Work> Host<W> {
             ended
         };
         let ended = guarded.into_actor(self).map(move |ended, host, ctx| {
-            host.running = false;
+            if host.running.remove(&key) == Some(true) {
+                host.queue.add(key.clone(), host.now());
+            }
             match ended {
                 Ok(Ok(result)) => host.returned(key, result),
                 Ok(Err(panic)) => host.panicked(key, &panic.to_string()),

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::*;
 use crate::system::ActorSystem;
@@ -83,4 +83,47 @@ fn a_panic_builds_the_work_anew_and_three_set_the_key_aside() {
 fn a_run_without_progress_is_ended() {
     let (_, _, seen) = observe(&["hang"], 1);
     assert_eq!(seen.last_error.as_deref(), Some("no progress within its deadline"));
+}
+
+/// Tells of each run, which lasts until what it tells is dropped.
+struct Pair(mpsc::Sender<(u8, oneshot::Sender<()>)>);
+
+impl Work for Pair {
+    type Key = u8;
+
+    fn run(&self, key: u8) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(async move {
+            let (end, ended) = oneshot::channel();
+            self.0.send((key, end)).await?;
+            let _ = ended.await;
+            Ok(Next::Done)
+        })
+    }
+
+    fn workers(&self) -> usize {
+        2
+    }
+}
+
+#[test]
+fn keys_run_side_by_side_and_none_beside_itself() {
+    let runtime = Arc::new(tokio::runtime::Runtime::new().unwrap());
+    let system = ActorSystem::open(&runtime).unwrap();
+    let (sender, mut begun) = mpsc::channel(16);
+    let rules = Rules { name: "pair", deadline: Duration::from_secs(60), resync: None };
+    let handle = system.host(rules, move || Pair(sender.clone()));
+    let mut next = |expect| {
+        let (key, end) = begun.blocking_recv().unwrap();
+        assert_eq!(key, expect);
+        end
+    };
+    handle.refresh(1);
+    let first = next(1);
+    [1, 2, 3].into_iter().for_each(|key| handle.refresh(key));
+    let second = next(2);
+    assert_eq!(runtime.block_on(handle.observe()).unwrap().waiting, 1, "the third has no worker");
+    drop(second);
+    let _third = next(3);
+    drop(first);
+    next(1);
 }
