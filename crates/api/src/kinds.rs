@@ -361,7 +361,7 @@ impl SelectableField {
     /// The field's value in a **stored** object.
     #[must_use]
     pub fn value(&self, object: &Value) -> String {
-        let found = self.pointers.iter().filter_map(|pointer| object.pointer(pointer)).map(read::plain);
+        let found = self.pointers.iter().filter_map(|pointer| read::at(object, pointer)).map(read::plain);
         found.into_iter().find(|text| !text.is_empty()).unwrap_or_else(|| self.default.to_owned())
     }
 }

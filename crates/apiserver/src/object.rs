@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::kinds::Kind;
+use api::kinds::{Kind, read};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 use store::{Body, Key, Op, Pairs, Record, Revision};
@@ -29,6 +29,11 @@ pub fn prefix(kind: &Kind, namespace: &str) -> Key {
         true => format!("{prefix}/{namespace}/").into(),
         false => format!("{prefix}/").into(),
     }
+}
+
+/// A random UUID. The library's own way asks the kernel each time.
+pub(crate) fn uid() -> String {
+    uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
 }
 
 /// Name in a key: its last segment.
@@ -145,14 +150,13 @@ pub fn record(op: Op, created: Option<Revision>, modified: Revision) -> Option<A
 }
 
 fn labels(object: &Value) -> Pairs {
-    let labels = object.pointer("/metadata/labels").and_then(Value::as_object);
-    let pairs = labels.into_iter().flatten();
-    pairs.filter_map(|(name, value)| Some((name.as_str().into(), value.as_str()?.into()))).collect()
+    let pairs = read::entries(object, "/metadata/labels");
+    pairs.filter_map(|(name, value)| Some((name.into(), value.as_str()?.into()))).collect()
 }
 
 /// What field selectors see of an object.
 pub(crate) fn fields(kind: &Kind, object: &Value) -> Pairs {
-    let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
+    let text = |pointer: &str| read::text(object, pointer);
     let mut pairs: Pairs = vec![("metadata.name".into(), text("/metadata/name").into())];
     if kind.namespaced {
         pairs.push(("metadata.namespace".into(), text("/metadata/namespace").into()));

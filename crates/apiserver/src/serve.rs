@@ -155,7 +155,7 @@ async fn answer(shared: &Arc<ServerState>, session: &Session, request: Request<I
         None => answered(shared, session, &head, (target.as_ref(), verb), (body, upgrade)).await,
     };
     let mut response = answered.unwrap_or_else(|error| indent::maybe(&head, refusal(head.encoding(), &error)));
-    let id = audit.unwrap_or_else(|| header_value(&uuid::Uuid::new_v4().to_string()));
+    let id = audit.unwrap_or_else(|| header_value(&crate::object::uid()));
     response.headers_mut().insert("audit-id", id);
     shared.metrics.observe(target.as_ref(), verb, response.status().as_u16(), started.elapsed());
     response

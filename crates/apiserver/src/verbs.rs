@@ -29,7 +29,7 @@ mod scale;
 pub(crate) mod update;
 mod upsert;
 
-/// Answers an authorized request. Only reads are in the request's own future: with all that a write may have to do it would be many times as
+/// Answers an authorized request. Only a GET is in the request's own future: with all that a write may have to do it would be many times as
 /// large, and moved with every request.
 pub(crate) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     if std::ptr::eq(request.target.kind, &BINDING) {
@@ -48,8 +48,8 @@ pub(crate) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
         (Verb::Get | Verb::Update | Verb::Patch, Some("scale")) => Box::pin(scale::answer(shared, request)).await,
         (Verb::Create, _) => Box::pin(create::answer(shared, request)).await,
         (Verb::Get, _) => get::answer(shared, request).await,
-        (Verb::List, _) => list::answer(shared, request).await,
-        (Verb::Watch, _) => watch::answer(shared, request).await,
+        (Verb::List, _) => Box::pin(list::answer(shared, request)).await,
+        (Verb::Watch, _) => Box::pin(watch::answer(shared, request)).await,
         (Verb::Update, _) => Box::pin(update::answer(shared, request)).await,
         (Verb::Patch, _) => Box::pin(patch::answer(shared, request)).await,
         (Verb::Delete, _) => Box::pin(delete::answer(shared, request)).await,

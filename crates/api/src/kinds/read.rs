@@ -4,10 +4,24 @@ use serde_json::{Map, Value};
 
 use crate::field::{Errors, Path};
 
+/// As [`Value::pointer`], which copies each part of a pointer twice to undo escapes that few have.
+#[must_use]
+pub fn at<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
+    let (mut found, mut rest) = (object, pointer);
+    while let (Value::Object(fields), Some(path)) = (found, rest.strip_prefix('/')) {
+        let (name, after) = path.split_at(path.bytes().position(|byte| b"/~".contains(&byte)).unwrap_or(path.len()));
+        if after.starts_with('~') {
+            break;
+        }
+        (found, rest) = (fields.get(name)?, after);
+    }
+    found.pointer(rest)
+}
+
 /// The string at a JSON pointer, or the empty one.
 #[must_use]
 pub fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
-    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+    at(object, pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
 /// A scalar as a field selector sees it; the empty string for anything else.
@@ -23,18 +37,18 @@ pub fn plain(value: &Value) -> String {
 /// The array at a JSON pointer, or an empty one.
 #[must_use]
 pub fn items<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
-    object.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+    at(object, pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
 /// The entries of the map at a JSON pointer.
 pub fn entries<'a>(object: &'a Value, pointer: &str) -> impl Iterator<Item = (&'a str, &'a Value)> + use<'a> {
-    object.pointer(pointer).and_then(Value::as_object).into_iter().flatten().map(|(key, value)| (key.as_str(), value))
+    at(object, pointer).and_then(Value::as_object).into_iter().flatten().map(|(key, value)| (key.as_str(), value))
 }
 
 /// Whether the pointer leads to `true`.
 #[must_use]
 pub fn is_true(object: &Value, pointer: &str) -> bool {
-    object.pointer(pointer) == Some(&Value::Bool(true))
+    at(object, pointer) == Some(&Value::Bool(true))
 }
 
 /// The object under `key`, made if absent or null; `None` where something else is there.
@@ -82,5 +96,21 @@ pub fn immutable_fields(new: &Value, old: &Value, fields: &[&str], errors: &mut 
     };
     for field in fields.iter().filter(|field| content(new, field) != content(old, field)) {
         errors.forbidden(&Path::new(field), WHY);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pointer_leads_where_the_librarys_does() {
+        let inner = serde_json::json!({ "a": [{ "a": 1 }], "": 2, "0": 3, "a/a": 4, "~": 5, "ä": 6 });
+        let object = serde_json::json!({ "a": inner, "": inner, "~": inner });
+        let parts = ["", "/", "a", "/a", "/0", "~0", "~1", "/ä"];
+        for number in 0..parts.len().pow(5) {
+            let pointer: String = (0..5).map(|place| parts[number / parts.len().pow(place) % parts.len()]).collect();
+            assert_eq!(at(&object, &pointer), object.pointer(&pointer), "{pointer}");
+        }
     }
 }

@@ -38,7 +38,7 @@ const STREAM_WINDOW: u32 = 256 << 10;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
 /// Bytes of one answer kept ready for a slow HTTP/2 client.
-const SEND_BUFFER: usize = 256 << 10;
+const SEND_BUFFER: usize = 128 << 10;
 
 /// How long an HTTP/1.1 connection may rest before a server that ends closes it.
 const REST: Duration = Duration::from_secs(1);

@@ -105,7 +105,7 @@ impl Chunks {
         Some(out.into())
     }
 
-    /// What the next records take at most, up to a number of bytes.
+    /// What the next records take at most, up to the one with which they have a number of bytes.
     fn bound(&self, bytes: usize) -> usize {
         let mut all = 0;
         for record in &self.items.records[self.at..] {
@@ -114,6 +114,6 @@ impl Chunks {
             }
             all += record.body.rendered_bound() + 1;
         }
-        all.min(bytes)
+        all
     }
 }

@@ -44,7 +44,7 @@ pub(crate) async fn create(
         return Err(ApiError::ending(kind));
     }
     let generated = meta::name(&object).is_empty() && !meta::generate_name(&object).is_empty();
-    let mut object = prepare(request, object, &uuid::Uuid::new_v4().to_string())?;
+    let mut object = prepare(request, object, &object::uid())?;
     admission::certificate::identify(request, &mut object);
     if !generated {
         return create_named(shared, request, options, object).await;

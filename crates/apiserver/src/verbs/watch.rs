@@ -21,8 +21,11 @@ use crate::{
     version,
 };
 
-/// Objects of the initial state handed over at a time, so that a large collection is not rendered at once.
-const INITIAL_CHUNK: usize = 256;
+/// Bytes of objects from which on no more are handed over with them: a watcher that does not read holds what was rendered for it.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// Transactions that are handed over together at most.
+const CHUNK_TRANSACTIONS: usize = 64;
 
 /// Longest time a watch may ask for, as upstream has none: a day.
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -45,6 +48,16 @@ pub enum Change {
     },
     /// The last one: why the watch ends.
     Failed(ApiError),
+}
+
+impl Change {
+    /// About how large its object is.
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Added(record) | Self::Modified(record) | Self::Deleted(record, _) => record.body.rendered_bound(),
+            Self::Bookmark { .. } | Self::Failed(_) => 0,
+        }
+    }
 }
 
 /// A running watch.
@@ -174,7 +187,7 @@ impl Feed {
                     None => continue,
                 },
             };
-            let changes = self.take(batch).await;
+            let changes = self.take_waiting(batch).await;
             if !changes.is_empty() {
                 return Some(changes);
             }
@@ -186,13 +199,33 @@ impl Feed {
         if self.initial.is_empty() && self.initial_end.is_none() {
             return None;
         }
-        let chunk = self.initial.len().min(INITIAL_CHUNK);
-        let mut changes: Vec<_> = self.initial.drain(..chunk).map(Change::Added).collect();
+        let (mut changes, mut bytes) = (Vec::new(), 0);
+        while bytes < CHUNK_BYTES
+            && let Some(change) = self.initial.pop_front().map(Change::Added)
+        {
+            bytes += change.bytes();
+            changes.push(change);
+        }
         if self.initial.is_empty() {
+            self.initial.shrink_to_fit();
             let end = self.initial_end.take().map(|revision| Change::Bookmark { revision, initial: true });
             changes.extend(end);
         }
         Some(changes)
+    }
+
+    /// What a batch means, and those that wait behind it: who is told of many at once costs a fraction for each.
+    async fn take_waiting(&mut self, first: Result<store::Batch, store::WatchError>) -> Vec<Change> {
+        let mut changes = self.take(first).await;
+        let mut bytes: usize = changes.iter().map(Change::bytes).sum();
+        for _ in 1..CHUNK_TRANSACTIONS {
+            let watch = self.watch.as_mut().filter(|_| bytes < CHUNK_BYTES);
+            let Some(batch) = watch.and_then(|watch| watch.next().now_or_never()?) else { break };
+            let more = self.take(batch).await;
+            bytes += more.iter().map(Change::bytes).sum::<usize>();
+            changes.extend(more);
+        }
+        changes
     }
 
     /// What a batch of the store means to this watcher.
