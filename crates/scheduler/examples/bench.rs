@@ -1,4 +1,4 @@
-//! Pods placed a second on 100 nodes, each placement assumed, and processor time for each:
+//! Pods placed a second on 1,000 nodes, each placement assumed, and processor time for each:
 //! `cargo run --release -p scheduler --example bench`. `cargo xtask bench` reads the first line.
 
 use std::{sync::Arc, time::Instant};
@@ -6,8 +6,12 @@ use std::{sync::Arc, time::Instant};
 use scheduler::{ClusterSnapshot, Node, Pod, place};
 use serde_json::json;
 
-const NODES: usize = 100;
-const PODS: usize = 5000;
+const NODES: usize = 1000;
+const PODS: usize = 30_000;
+
+/// Pods that are alike, and namespaces that they are in.
+const APPS: usize = 1000;
+const NAMESPACES: usize = 20;
 
 fn node(at: usize) -> Node {
     let (name, zone) = (format!("node-{at}"), format!("zone-{}", at % 3));
@@ -18,16 +22,19 @@ fn node(at: usize) -> Node {
 }
 
 fn pod(at: usize, affinity: bool) -> Pod {
-    let app = format!("app-{}", at % 50);
+    let app = format!("app-{}", at % APPS);
     let owner = json!({ "uid": app, "controller": true });
     let requests = json!({ "cpu": "100m", "memory": "128Mi" });
     let term = json!({ "weight": 10, "podAffinityTerm": {
         "labelSelector": { "matchLabels": { "app": app } }, "topologyKey": "kubernetes.io/hostname" } });
     let preferred = json!({ "preferredDuringSchedulingIgnoredDuringExecution": [term] });
+    let spread = json!({ "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": { "matchLabels": { "app": app } }, "topologyKey": "topology.kubernetes.io/zone" });
     let object = json!({
-        "metadata": { "name": format!("p{at}"), "namespace": "n", "uid": at.to_string(),
+        "metadata": { "name": format!("p{at}"), "namespace": format!("n{}", at % NAMESPACES), "uid": at.to_string(),
                       "labels": { "app": app }, "ownerReferences": [owner] },
         "spec": { "containers": [{ "image": "reg/app:1", "resources": { "requests": requests } }],
+                  "topologySpreadConstraints": if affinity { json!([spread]) } else { json!([]) },
                   "affinity": if affinity { json!({ "podAntiAffinity": preferred }) } else { json!({}) } },
     });
     Pod::read(&object).expect("a pod")
@@ -44,7 +51,9 @@ fn run(affinity: bool) {
     }
     let rate = PODS as f64 / start.elapsed().as_secs_f64();
     let cpu = (cpu_nanoseconds() - cpu) / PODS as f64 / 1e3;
-    println!("{PODS} pods on {NODES} nodes, anti-affinity {affinity}: {rate:.0} pods/s, {cpu:.1} us of CPU each");
+    println!(
+        "{PODS} pods on {NODES} nodes, anti-affinity and spreading {affinity}: {rate:.0} pods/s, {cpu:.1} us of CPU each"
+    );
 }
 
 /// Processor time that this thread has taken; 0 where Linux does not tell.
@@ -54,6 +63,6 @@ fn cpu_nanoseconds() -> f64 {
 }
 
 fn main() {
-    run(false);
     run(true);
+    run(false);
 }

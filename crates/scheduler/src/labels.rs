@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 /// Labels, sorted by key.
 pub type Labels = Vec<(String, String)>;
 
-/// The value of a label.
+/// The value of a label. There are few, and most keys differ in length: going through them is quicker than a search by order.
 pub(crate) fn label<'a>(labels: &'a Labels, key: &str) -> Option<&'a str> {
-    let found = labels.binary_search_by(|(own, _)| own.as_str().cmp(key)).ok()?;
-    Some(labels[found].1.as_str())
+    labels.iter().find(|(own, _)| own == key).map(|(_, value)| value.as_str())
 }
 
 /// The labels of an object.

@@ -83,17 +83,23 @@ pub fn reaches(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> bool {
 
 fn best(cycle: &Cycle<'_>, feasible: &[Candidate<'_>]) -> Placement {
     let totals = scores::totals(cycle, feasible);
-    let ranked = totals.iter().zip(feasible);
-    let (score, best) = ranked
-        .max_by_key(|(score, one)| (**score, mix(&cycle.pod.uid, &one.node.name)))
-        .expect("there are several nodes");
+    let top = totals.iter().max();
+    let equals = totals.iter().zip(feasible).filter(|(score, _)| Some(*score) == top);
+    let mixed = mixer(&cycle.pod.uid);
+    let (score, best) = equals.max_by_key(|(_, one)| mixed(&one.node.name)).expect("there are several nodes");
     cycle.placement(best, *score, feasible.len())
 }
 
 /// FNV-1a: spreads equal choices over the nodes, the same way each time.
 pub(crate) fn mix(uid: &str, node: &str) -> u64 {
-    let bytes = uid.bytes().chain([0]).chain(node.bytes());
-    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+    mixer(uid)(node)
+}
+
+/// The same for many nodes.
+fn mixer(uid: &str) -> impl Fn(&str) -> u64 {
+    let add = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    let of_pod = uid.bytes().chain([0]).fold(0xcbf2_9ce4_8422_2325, add);
+    move |node| node.bytes().fold(of_pod, add)
 }
 
 impl<'a> Cycle<'a> {

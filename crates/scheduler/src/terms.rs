@@ -109,6 +109,11 @@ impl PodTerm {
         }
     }
 
+    /// The only namespaces whose pods it can mean, unless it selects them by labels.
+    pub(crate) fn only_namespaces(&self) -> Option<&BTreeSet<String>> {
+        self.namespace_selector.is_none().then_some(&self.namespaces)
+    }
+
     /// Whether it means pods of this namespace (which has labels of its own) with these labels.
     pub(crate) fn matches(&self, namespace: &str, of_namespace: &Labels, labels: &Labels) -> bool {
         let by_labels = || self.namespace_selector.as_ref().is_some_and(|selector| selector.matches(of_namespace));

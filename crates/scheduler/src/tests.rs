@@ -329,3 +329,25 @@ fn a_node_from_which_others_go_is_kept() {
     snapshot.withdraw("n/first");
     assert!(snapshot.nominated("n/first").is_none());
 }
+
+#[test]
+fn terms_reach_the_namespaces_that_they_name_or_select_and_no_others() {
+    // What a term of a pod of `m` adds, and whether it keeps that pod and one of `n` apart.
+    let rows = [
+        (json!({}), false),
+        (json!({ "namespaces": ["m", "o"] }), false),
+        (json!({ "namespaces": ["n"] }), true),
+        (json!({ "namespaceSelector": {} }), true),
+    ];
+    for (mut term, expect) in rows {
+        merge(&mut term, &json!({ "labelSelector": {}, "topologyKey": "kubernetes.io/hostname" }));
+        let affinity = json!({ "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [term] } });
+        let object = json!({ "metadata": { "name": "w", "namespace": "m" }, "spec": { "affinity": affinity } });
+        let (wishing, plain) = (Arc::new(Pod::read(&object).unwrap()), Arc::new(pod("p", &json!({}))));
+        for (first, second) in [(&wishing, &plain), (&plain, &wishing)] {
+            let mut snapshot = cluster(&[json!({})]);
+            snapshot.assume(first.clone(), "a");
+            assert_eq!(place(second, &snapshot).is_err(), expect, "{term}, {} first", first.key());
+        }
+    }
+}

@@ -1,7 +1,7 @@
 //! Pods are near those they need, and far from those they or others will not have near. Main type: [`Neighbours`].
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#inter-pod-affinity-and-anti-affinity>.
 
-use std::collections::HashMap;
+use rustc_hash::FxHashMap;
 
 use super::{Filter, Refusal};
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
 pub(super) const FILTER: Filter = Filter { name: "InterPodAffinity", check, explain };
 
 /// Pods in domains: by topology key and value.
-type Domains<'a> = HashMap<(&'a str, &'a str), i64>;
+type Domains<'a> = FxHashMap<(&'a str, &'a str), i64>;
 
 /// Where the pods are that a pod needs or will not have near, and those that will not have it.
 #[derive(Default)]
@@ -34,6 +34,11 @@ pub(crate) fn means(term: &PodTerm, other: &Pod, snapshot: &ClusterSnapshot) -> 
     term.matches(&other.namespace, snapshot.labels_of_namespace(&other.namespace), &other.labels)
 }
 
+/// The classes that a term means.
+pub(crate) fn meant<'a>(term: &'a PodTerm, snapshot: &'a ClusterSnapshot) -> impl Iterator<Item = &'a Class> {
+    snapshot.classes().in_reach_of(term).filter(|class| means(term, &class.like, snapshot))
+}
+
 /// The domains of a class's pods under a topology key, and how many are there.
 pub(crate) fn domains<'a>(
     class: &'a Class,
@@ -47,7 +52,7 @@ pub(crate) fn domains<'a>(
 impl<'a> Neighbours<'a> {
     pub(crate) fn of(pod: &'a Pod, snapshot: &'a ClusterSnapshot) -> Self {
         let mut all = Self::default();
-        for class in snapshot.classes().wishing() {
+        for class in snapshot.classes().wishing(&pod.namespace) {
             for term in class.like.far.iter().filter(|term| means(term, pod, snapshot)) {
                 add(&mut all.unwelcome, class, term, snapshot);
             }
@@ -55,13 +60,13 @@ impl<'a> Neighbours<'a> {
         if pod.near.is_empty() && pod.far.is_empty() {
             return all;
         }
-        for class in snapshot.classes().all() {
-            if !pod.near.is_empty() && pod.near.iter().all(|term| means(term, &class.like, snapshot)) {
+        for class in pod.near.first().into_iter().flat_map(|term| meant(term, snapshot)) {
+            if pod.near.iter().all(|term| means(term, &class.like, snapshot)) {
                 pod.near.iter().for_each(|term| add(&mut all.needed, class, term, snapshot));
             }
-            for term in pod.far.iter().filter(|term| means(term, &class.like, snapshot)) {
-                add(&mut all.unwanted, class, term, snapshot);
-            }
+        }
+        for term in &pod.far {
+            meant(term, snapshot).for_each(|class| add(&mut all.unwanted, class, term, snapshot));
         }
         all.first = all.needed.is_empty() && pod.near.iter().all(|term| means(term, pod, snapshot));
         all

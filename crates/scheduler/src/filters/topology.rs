@@ -1,7 +1,7 @@
 //! Pods are spread evenly over topology domains, where that is required. Main type: [`Spreading`].
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>.
 
-use std::collections::HashMap;
+use rustc_hash::FxHashMap;
 
 use super::{Filter, Refusal};
 use crate::{
@@ -21,7 +21,7 @@ pub(crate) struct Spreading<'a>(Vec<Constraint<'a>>);
 
 struct Constraint<'a> {
     spread: &'a Spread,
-    domains: HashMap<&'a str, i64>,
+    domains: FxHashMap<&'a str, i64>,
     /// Pods in the emptiest domain.
     least: i64,
     /// 1 where the pod is one of those counted.
@@ -46,12 +46,14 @@ pub(crate) fn counted<'a>(
 impl<'a> Spreading<'a> {
     pub(crate) fn of(pod: &'a Pod, snapshot: &'a ClusterSnapshot) -> Self {
         let required: Vec<&Spread> = pod.spread.iter().filter(|spread| spread.required).collect();
-        let has_all = |node: &Node| required.iter().all(|spread| label(&node.labels, &spread.topology_key).is_some());
+        let has_all = |node: &Node| {
+            required.len() == 1 || required.iter().all(|spread| label(&node.labels, &spread.topology_key).is_some())
+        };
         let constraint = |spread: &'a Spread| {
             let within = |node: &'a Node| {
                 label(&node.labels, &spread.topology_key).filter(|_| has_all(node) && counts(spread, pod, node))
             };
-            let mut domains: HashMap<&str, i64> =
+            let mut domains: FxHashMap<&str, i64> =
                 snapshot.nodes().filter_map(|(_, node)| within(node)).map(|domain| (domain, 0)).collect();
             for (slot, count) in counted(spread, pod, snapshot).flat_map(|class| &class.nodes) {
                 if let Some(domain) = snapshot.node_at(*slot).and_then(within) {

@@ -1,11 +1,11 @@
 //! Nodes near pods that the pod likes, and that like it, are better; near those they dislike, worse.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#inter-pod-affinity-and-anti-affinity>.
 
-use std::collections::HashMap;
+use rustc_hash::FxHashMap;
 
 use super::{MAX, Score};
 use crate::{
-    filters::affinity::{domains, means},
+    filters::affinity::{domains, means, meant},
     labels::label,
     place::{Candidate, Cycle},
     snapshot::Class,
@@ -19,7 +19,7 @@ pub(super) const SCORE: Score = Score { weight: 2, all };
 const REQUIRED: i64 = 1;
 
 /// Sums of weights, by topology key and value.
-type Sums<'a> = HashMap<(&'a str, &'a str), i64>;
+type Sums<'a> = FxHashMap<(&'a str, &'a str), i64>;
 
 fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
     let sums = sums(cycle);
@@ -39,20 +39,16 @@ fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
 
 fn sums<'a>(cycle: &'a Cycle<'a>) -> Sums<'a> {
     let (pod, snapshot) = (cycle.pod, cycle.snapshot);
-    let mut sums = Sums::new();
+    let mut sums = Sums::default();
     let mut add = |class: &'a Class, term: &'a PodTerm, weight: i64| {
         for (domain, count) in domains(class, &term.topology_key, snapshot) {
             *sums.entry(domain).or_default() += weight * count;
         }
     };
-    if !pod.liked_pods.is_empty() {
-        for class in snapshot.classes().all() {
-            for liked in pod.liked_pods.iter().filter(|liked| means(&liked.term, &class.like, snapshot)) {
-                add(class, &liked.term, liked.weight);
-            }
-        }
+    for liked in &pod.liked_pods {
+        meant(&liked.term, snapshot).for_each(|class| add(class, &liked.term, liked.weight));
     }
-    for class in snapshot.classes().wishing() {
+    for class in snapshot.classes().wishing(&pod.namespace) {
         for term in class.like.near.iter().filter(|term| means(term, pod, snapshot)) {
             add(class, term, REQUIRED);
         }

@@ -3,7 +3,7 @@
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>.
 //! Leaves out: pods that have no controller but are in one Service; upstream spreads those too.
 
-use std::collections::HashMap;
+use rustc_hash::FxHashMap;
 
 use super::{MAX, Score};
 use crate::{
@@ -30,9 +30,9 @@ struct Constraint<'a> {
     key: &'a str,
     max_skew: i64,
     /// Pods by domain, of the domains that are in question.
-    domains: HashMap<&'a str, i64>,
+    domains: FxHashMap<&'a str, i64>,
     /// Pods by node, where each node is a domain.
-    nodes: HashMap<Slot, i64>,
+    nodes: FxHashMap<Slot, i64>,
     /// Evens out that a key with many domains has fewer pods in each.
     weight: f64,
 }
@@ -96,12 +96,12 @@ fn constraint<'a>(
     has_all: &dyn Fn(&Node) -> bool,
 ) -> Constraint<'a> {
     let (key, per_node) = (spread.topology_key.as_str(), spread.topology_key == HOSTNAME);
-    let mut domains: HashMap<&str, i64> = HashMap::new();
+    let mut domains: FxHashMap<&str, i64> = FxHashMap::default();
     if !per_node {
         domains.extend(known.iter().filter_map(|one| label(&one.node.labels, key)).map(|domain| (domain, 0)));
     }
     let size = if per_node { known.len() } else { domains.len() };
-    let mut nodes = HashMap::new();
+    let mut nodes = FxHashMap::default();
     for (slot, count) in alike.iter().flat_map(|class| &class.nodes) {
         if per_node {
             *nodes.entry(*slot).or_default() += count;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::Slot;
-use crate::{labels::Labels, pod::Pod};
+use crate::{labels::Labels, pod::Pod, terms::PodTerm};
 
 /// Index of a class.
 type ClassId = usize;
@@ -36,8 +36,8 @@ pub(crate) struct Classes {
     next: ClassId,
     ids: HashMap<Identity, ClassId>,
     by_namespace: HashMap<String, BTreeSet<ClassId>>,
-    /// Those that say whom they want near or far.
-    wishing: BTreeSet<ClassId>,
+    /// Those that say whom of other namespaces they want near or far.
+    far_reaching: BTreeSet<ClassId>,
 }
 
 impl Classes {
@@ -54,8 +54,8 @@ impl Classes {
         self.next += 1;
         self.all.insert(id, Class { like: pod.clone(), nodes: BTreeMap::new() });
         self.by_namespace.entry(pod.namespace.clone()).or_default().insert(id);
-        if !pod.wishes.is_empty() {
-            self.wishing.insert(id);
+        if reaches_far(pod) {
+            self.far_reaching.insert(id);
         }
         self.ids.insert(identity, id);
         id
@@ -74,7 +74,7 @@ impl Classes {
         if class.nodes.is_empty() {
             self.all.remove(&id);
             self.ids.remove(&identity);
-            self.wishing.remove(&id);
+            self.far_reaching.remove(&id);
             let within = self.by_namespace.get_mut(&pod.namespace);
             if within.is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
                 self.by_namespace.remove(&pod.namespace);
@@ -82,9 +82,11 @@ impl Classes {
         }
     }
 
-    /// All classes.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Class> {
-        self.all.values()
+    /// Those that a term may mean.
+    pub(crate) fn in_reach_of<'a>(&'a self, term: &'a PodTerm) -> impl Iterator<Item = &'a Class> {
+        let only = term.only_namespaces();
+        let named = only.into_iter().flatten().flat_map(|namespace| self.within(namespace));
+        named.chain(only.is_none().then(|| self.all.values()).into_iter().flatten())
     }
 
     /// Those of a namespace.
@@ -92,10 +94,17 @@ impl Classes {
         self.by_namespace.get(namespace).into_iter().flatten().filter_map(|id| self.all.get(id))
     }
 
-    /// Those whose pods have wishes about other pods.
-    pub(crate) fn wishing(&self) -> impl Iterator<Item = &Class> {
-        self.wishing.iter().filter_map(|id| self.all.get(id))
+    /// Those that may have wishes about pods of this namespace.
+    pub(crate) fn wishing<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Class> {
+        let others = self.far_reaching.iter().filter_map(|id| self.all.get(id));
+        self.within(namespace).chain(others.filter(move |class| class.like.namespace != namespace))
     }
+}
+
+/// Whether a pod has wishes about pods of other namespaces.
+fn reaches_far(pod: &Pod) -> bool {
+    let mut terms = pod.near.iter().chain(&pod.far).chain(pod.liked_pods.iter().map(|liked| &liked.term));
+    terms.any(|term| term.only_namespaces().is_none_or(|only| only.iter().any(|one| *one != pod.namespace)))
 }
 
 impl Identity {
