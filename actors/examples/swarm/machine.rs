@@ -18,7 +18,7 @@ use runtime::{ImageConfig, MemoryRuntime};
 use tokio::sync::watch;
 
 /// The image that pods of the swarm name. Its program runs until it is asked to end.
-const IMAGE: &str = "swarm";
+const IMAGE: &str = "swarm:1";
 
 /// Stands for the machine of one node.
 pub(crate) fn twin(number: usize) -> Machine {

@@ -4,7 +4,7 @@
 //! `swarm ADDRESS TOKEN FOLDER FIRST`: a voter's address and token, as `mesh token create` prints them after `mesh up --no-pods`; where
 //! nodes keep their data, 8 MiB each; and the number of the first node, which gives its name and address, so that several processes can
 //! have a part each, and one can be killed. Each line of standard input is a number of nodes to grow to; the answer is a line of JSON
-//! once they are members. Ends with its input. Their pods name the image `swarm`.
+//! once they are members. Ends with its input. Their pods name the image `swarm:1`. `cargo xtask bench --only fleet-` runs it.
 
 mod machine;
 
@@ -34,6 +34,7 @@ struct Swarm {
 }
 
 fn main() -> Result<()> {
+    heap::settle();
     tracing_subscriber::fmt()
         .with_env_filter(std::env::var("SWARM_LOG").unwrap_or_else(|_| "error".into()))
         .with_writer(std::io::stderr)

@@ -15,6 +15,9 @@ use crate::{
 };
 
 mod costs;
+mod crowds;
+mod death;
+mod fleet;
 mod lab;
 mod node;
 mod pods;
@@ -23,6 +26,7 @@ mod row;
 mod rows;
 mod sample;
 mod sandbox;
+mod swarm;
 mod times;
 mod traffic;
 mod wireguard;
@@ -33,6 +37,9 @@ use rows::ROWS;
 
 /// What is built besides the binary under test: the load, and the scheduler's own bench.
 const BUILT: &[&str] = &["-p", "mesh", "-p", "xtask", "-p", "scheduler", "--example", "load", "--example", "bench"];
+
+/// The rows of the large cluster begin so, and need this built.
+const FLEET: (&str, &[&str]) = ("fleet-", &["-p", "actors", "--example", "swarm"]);
 
 /// How to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -64,6 +71,12 @@ pub(crate) struct Options {
     /// How often starts are repeated; pods, containers and kills four times as often
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u16).range(1..=1000))]
     repeats: u16,
+    /// Workers of the rows `fleet-`; each takes 8 MiB of disk, and about as much memory
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(3..=16_000))]
+    workers: u32,
+    /// Deployments on them, with six pods and a Service each
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
+    deployments: u32,
 }
 
 /// Builds, measures, prints.
@@ -76,15 +89,17 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let workspace = Workspace::load(Features::Default)?;
     let profile = if options.release { "release" } else { "fast" };
     let binary: &[&str] = if options.mesh.is_some() { &[] } else { &["--bin", "mesh"] };
-    let built = build(&workspace.root, profile, &[BUILT, binary].concat())?;
+    let swarm = if chosen.iter().any(|row| row.name.starts_with(FLEET.0)) { FLEET.1 } else { &[] };
+    let built = build(&workspace.root, profile, &[BUILT, binary, swarm].concat())?;
     let program = |name: &str| built.get(name).cloned().with_context(|| format!("cargo built no {name}"));
     let programs = Programs {
         mesh: options.mesh.clone().map_or_else(|| program("mesh"), Ok)?,
         load: program("load")?,
         scheduler: program("bench")?,
+        swarm: built.get("swarm").cloned(),
         folder: workspace.root.join("target/bench"),
     };
-    let mut lab = Lab::open(programs, options.seconds, options.repeats)?;
+    let mut lab = Lab::open(programs, options)?;
     if options.output == Output::Table {
         println!("profile {profile}; TLS, RBAC and fsync on; client on the same machine; ConfigMaps of 1 KiB\n");
         row::print_head();

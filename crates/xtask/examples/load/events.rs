@@ -25,7 +25,21 @@ impl Events {
     /// Where the watch is refused.
     pub(crate) async fn of(client: &Client, collection: &str) -> Result<Self> {
         let from = client.revision(collection).await?;
-        let path = format!("{collection}?watch=true&timeoutSeconds=600&resourceVersion={from}");
+        Self::open(client, collection, &format!("resourceVersion={from}")).await
+    }
+
+    /// What there is, a `BOOKMARK`, and what happens then.
+    ///
+    /// # Errors
+    /// Where the watch is refused.
+    pub(crate) async fn with_state(client: &Client, collection: &str) -> Result<Self> {
+        let query =
+            "resourceVersion=0&resourceVersionMatch=NotOlderThan&sendInitialEvents=true&allowWatchBookmarks=true";
+        Self::open(client, collection, query).await
+    }
+
+    async fn open(client: &Client, collection: &str, query: &str) -> Result<Self> {
+        let path = format!("{collection}?watch=true&timeoutSeconds=600&{query}");
         let stream = client.send(Method::GET, &path, JSON, Bytes::new()).await?.into_body();
         Ok(Self { stream, buffer: Vec::new() })
     }

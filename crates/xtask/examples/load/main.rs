@@ -5,9 +5,11 @@
 //! when it has its answer. Leaves out rates given from outside.
 
 mod client;
+mod crowds;
 mod custom;
 mod events;
 mod failover;
+mod fleet;
 mod pods;
 mod requests;
 #[path = "../../src/bench/sample.rs"]
@@ -21,6 +23,9 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use client::{Client, Identity, JSON, PROTOBUF};
 use sample::Sample;
+
+/// A load that is not over by then never will be.
+const PATIENCE: Duration = Duration::from_secs(3600);
 
 /// Whom to load, and how much.
 struct Target {
@@ -49,7 +54,7 @@ async fn main() -> Result<()> {
         count: count.parse()?,
         limit: Duration::from_secs(seconds.parse()?),
     };
-    let sample = run(what, &target).await?;
+    let sample = tokio::time::timeout(PATIENCE, run(what, &target)).await??;
     println!("{}", serde_json::to_string(&sample)?);
     Ok(())
 }
@@ -64,8 +69,17 @@ async fn run(what: &str, target: &Target) -> Result<Sample> {
         "list" => requests::list(target, JSON).await,
         "list-protobuf" => requests::list(target, PROTOBUF).await,
         "watchers" => watchers::run(target).await,
+        "crowd-fill" => crowds::fill(target).await,
+        "crowd-watchers" => crowds::watchers(target).await,
+        "crowd-stalled" => crowds::stalled(target).await,
+        "crowd-lists" => crowds::lists(target).await,
+        "fleet-nodes" => fleet::nodes(target).await,
+        "fleet-deploy" => fleet::deploy(target).await,
+        "fleet-roll" => fleet::roll(target).await,
+        "fleet-lose" => fleet::lose(target).await,
         "schedule" => schedule::run(target).await,
         "pods" => pods::run(target).await,
+        "pods-stream" => pods::stream(target).await,
         "place" => pods::place(target).await,
         "failover" => failover::run(target).await,
         _ => bail!("no load is called {what:?}"),

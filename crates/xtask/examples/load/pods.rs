@@ -1,6 +1,7 @@
-//! Pods that run: how long one takes from its create to Running ([`run`]), and one on each node ([`place`]).
+//! Pods that run: how long one takes from its create to Running ([`run`], [`stream`]), and one on each node ([`place`]).
 
-use std::time::Instant;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -18,6 +19,35 @@ use crate::{
 const IMAGE: &str = "mesh.test/busybox:1";
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
+
+/// Between two pods of a stream.
+const STREAM_PERIOD: Duration = Duration::from_millis(100);
+
+/// `count` pods on the first node, ten a second however long they take.
+///
+/// # Errors
+/// Where a request fails.
+pub(crate) async fn stream(target: &Target) -> Result<Sample> {
+    target.client.account("default").await?;
+    let mut events = Events::of(&target.client, PODS).await?;
+    let (start, cpu, mut ticks) =
+        (Instant::now(), cpu_microseconds(&target.pids)?, tokio::time::interval(STREAM_PERIOD));
+    let (mut numbers, mut waiting, mut latencies) = (0..target.count, HashMap::new(), Vec::new());
+    while (latencies.len() as u64) < target.count {
+        tokio::select! {
+            _ = ticks.tick() => if let Some(name) = numbers.next().map(|number| format!("stream-{number}")) {
+                waiting.insert(json!(name), Instant::now());
+                target.client.call(Method::POST, PODS, JSON, pod(&name, 1)).await?;
+            },
+            event = events.next() => if let (_, pod) = event? && pod["status"]["phase"] == "Running" {
+                latencies.extend(waiting.remove(&pod["metadata"]["name"]).map(|created| created.elapsed()));
+            },
+        }
+    }
+    let sample = Sample::new(target.count, latencies, start.elapsed(), cpu_microseconds(&target.pids)? - cpu);
+    target.client.call(Method::DELETE, PODS, JSON, Bytes::new()).await?;
+    Ok(sample)
+}
 
 /// `count` pods on the first node, one after the other.
 ///

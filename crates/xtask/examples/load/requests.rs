@@ -131,18 +131,26 @@ async fn fill(client: &Client) -> Result<()> {
     if client.call(Method::GET, &filled, JSON, Bytes::new()).await.is_ok() {
         return Ok(());
     }
-    let mut loops = JoinSet::new();
-    for first in 0..FILLERS {
-        let client = client.clone();
-        loops.spawn(async move {
-            for number in (first..LISTED).step_by(FILLERS as usize) {
-                client.create(NAMESPACE, &format!("o-{number}")).await?;
-            }
-            anyhow::Ok(())
-        });
-    }
-    while let Some(ended) = loops.join_next().await {
-        ended??;
-    }
+    let create =
+        |client: Client, number| async move { client.create(NAMESPACE, &format!("o-{number}")).await.map(drop) };
+    spread(client, LISTED, create).await?;
     client.create(NAMESPACE, FILLED).await.map(drop)
+}
+
+/// Has [`FILLERS`] clients do something for each number below `count`.
+pub(crate) async fn spread<F, W>(client: &Client, count: u64, work: W) -> Result<()>
+where
+    F: Future<Output = Result<()>> + Send,
+    W: Fn(Client, u64) -> F + Copy + Send + 'static,
+{
+    let share = |first| {
+        let client = client.clone();
+        async move {
+            for number in (first..count).step_by(FILLERS as usize) {
+                work(client.clone(), number).await?;
+            }
+            Ok(())
+        }
+    };
+    (0..FILLERS).map(share).collect::<JoinSet<_>>().join_all().await.into_iter().collect()
 }

@@ -57,9 +57,15 @@ pub(crate) fn scheduler(lab: &mut Lab) -> Result<Measured> {
 }
 
 /// Resident memory of a process, in MiB.
-fn resident(pid: u32) -> Result<f64> {
+pub(super) fn resident(pid: u32) -> Result<f64> {
+    memory(pid, "VmRSS")
+}
+
+/// A figure of `proc_pid_status(5)`, in MiB.
+pub(super) fn memory(pid: u32, figure: &str) -> Result<f64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).context("the process is gone")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
+    let line = status.lines().find_map(|line| line.strip_prefix(figure)?.strip_prefix(':'));
+    let line = line.with_context(|| format!("no {figure}"))?;
     let kib: f64 = line.trim().trim_end_matches("kB").trim().parse()?;
     Ok(kib / 1024.0)
 }

@@ -8,6 +8,8 @@ use std::{
 use anyhow::{Context, Result};
 
 use super::{
+    Options,
+    fleet::Fleet,
     node::{self, Node},
     row::Measured,
     said,
@@ -27,6 +29,8 @@ pub(crate) struct Programs {
     pub(crate) load: PathBuf,
     /// The scheduler's own bench.
     pub(crate) scheduler: PathBuf,
+    /// Many workers in one process, where a row needs them.
+    pub(crate) swarm: Option<PathBuf>,
     /// Below it is all that nodes keep.
     pub(crate) folder: PathBuf,
 }
@@ -40,6 +44,11 @@ pub(crate) struct Lab {
     pub(crate) seconds: u32,
     /// How often what takes long is repeated.
     pub(crate) repeats: u16,
+    /// Of the large cluster.
+    pub(crate) workers: u32,
+    pub(crate) deployments: u32,
+    /// The large cluster, once it runs.
+    pub(crate) fleet: Option<Fleet>,
     node: Option<Node>,
     sandbox: Option<Sandbox>,
     /// What the ways between two nodes carry, once it was measured: in the order of `traffic::Way`.
@@ -51,11 +60,22 @@ impl Lab {
     ///
     /// # Errors
     /// Where that does not go.
-    pub(crate) fn open(programs: Programs, seconds: u32, repeats: u16) -> Result<Self> {
+    pub(crate) fn open(programs: Programs, options: &Options) -> Result<Self> {
+        let Options { seconds, repeats, workers, deployments, .. } = *options;
         let folder = &programs.folder;
         node::remove(folder)?;
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
-        Ok(Self { programs, seconds, repeats, node: None, sandbox: None, traffic: None })
+        Ok(Self {
+            programs,
+            seconds,
+            repeats,
+            workers,
+            deployments,
+            fleet: None,
+            node: None,
+            sandbox: None,
+            traffic: None,
+        })
     }
 
     /// Ends what runs and removes what it kept.
@@ -63,6 +83,7 @@ impl Lab {
     /// # Errors
     /// Where that does not go.
     pub(crate) fn close(self) -> Result<()> {
+        drop(self.fleet);
         if let Some(sandbox) = self.sandbox {
             sandbox.down()?;
         }

@@ -18,16 +18,16 @@ const PODS: u32 = 4;
 const NAMESPACE: &str = "bench";
 
 /// Where the processor time of ended children stands behind the name in `/proc/PID/stat`.
-const CHILDREN: usize = 13;
+pub(super) const CHILDREN: usize = 13;
 
 /// Pods through the API, scheduler included. Processor time is that of `mesh`, its data plane and containerd.
-pub(crate) fn run(lab: &mut Lab) -> Result<Measured> {
+pub(crate) fn run(lab: &mut Lab, load: &str) -> Result<Measured> {
     let count = PODS * u32::from(lab.repeats);
     let sandbox = lab.sandbox()?;
     let parts = ["mesh", "dataplane", "containerd"];
     let pids = parts.iter().map(|part| sandbox.pid(1, part)).collect::<Result<Vec<_>>>()?;
     let (server, kubeconfig) = (sandbox.server()?, sandbox.kubeconfig()?);
-    Ok(Measured::time(&lab.load_at("pods", count, &server, &kubeconfig, &pids)?))
+    Ok(Measured::time(&lab.load_at(load, count, &server, &kubeconfig, &pids)?))
 }
 
 /// `ctr run`. Processor time is that of `ctr` and containerd.

@@ -1,18 +1,23 @@
-//! What a node costs that has nothing to do: both processes of one of three voters, with 50 pods, and everything on that a cluster can have:
+//! What a node costs that has nothing to do: both processes of one of three voters, with pods, and everything on that a cluster can have:
 //! probes, Services, a load balancer, a policy, an Ingress, history and kept logs. Main function: [`run`].
 
-use std::{collections::BTreeMap, path::Path, process::Command, thread::sleep, time::Duration};
+use std::{collections::BTreeMap, thread::sleep, time::Duration};
 
 use anyhow::{Context, Result};
 
-use super::{lab::Lab, row::Measured, said, sample::cpu_microseconds, sandbox::Sandbox};
-use crate::kubectl;
+use super::{
+    lab::Lab,
+    pods::CHILDREN,
+    row::Measured,
+    sample::{cpu_microseconds, ticks},
+    sandbox::Sandbox,
+};
 
 /// What runs there, on the first node.
 const OBJECTS: &str = include_str!("rest.yaml");
 
-/// How long the pods may take to be there.
-const READY: &str = "--timeout=300s";
+/// What each of its five Deployments says.
+const REPLICAS: &str = "replicas: 10";
 
 /// What their start set going is over by then.
 const SETTLE: Duration = Duration::from_secs(60);
@@ -20,21 +25,23 @@ const SETTLE: Duration = Duration::from_secs(60);
 /// A whole number of the periods of all that wakes by the clock: 10 and 30 s.
 const MEASURED: Duration = Duration::from_secs(60);
 
-/// Its memory and processor time; the note has each process' own.
-pub(crate) fn run(lab: &mut Lab) -> Result<Measured> {
+/// Its memory and processor time with so many pods, programs that it runs included; the note has each process' own.
+pub(crate) fn run(lab: &mut Lab, pods: u32) -> Result<Measured> {
     let folder = &lab.programs.folder;
     let sandbox = Sandbox::up(&lab.programs.mesh, folder, "bench-rest", 3)?;
-    let measured = measure(&sandbox, folder);
+    let measured = measure(&sandbox, pods);
     sandbox.down()?;
     measured
 }
 
-fn measure(sandbox: &Sandbox, folder: &Path) -> Result<Measured> {
-    run_pods(sandbox, folder)?;
+fn measure(sandbox: &Sandbox, pods: u32) -> Result<Measured> {
+    let first = OBJECTS.replacen(REPLICAS, &format!("replicas:  {}", pods / 5 + pods % 5), 1);
+    sandbox.deploy(&first.replace(REPLICAS, &format!("replicas: {}", pods / 5)))?;
     let pids = [sandbox.pid(1, "mesh")?, sandbox.pid(1, "dataplane")?];
     // measured: what processes take over time is what this is about
     sleep(SETTLE);
-    let taken = || Ok::<_, anyhow::Error>([cpu_microseconds(&pids[..1])?, cpu_microseconds(&pids[1..])?]);
+    let of = |pid: u32| anyhow::Ok(cpu_microseconds(&[pid])? + ticks(&pid.to_string(), CHILDREN)?);
+    let taken = || anyhow::Ok([of(pids[0])?, of(pids[1])?]);
     let before = taken()?;
     sleep(MEASURED);
     let after = taken()?;
@@ -47,24 +54,6 @@ fn measure(sandbox: &Sandbox, folder: &Path) -> Result<Measured> {
         control.own, cpu[0], data.own, cpu[1]
     );
     Ok(Measured { value: control.own + data.own + program, cpu: cpu.iter().sum(), note, ..Measured::default() })
-}
-
-/// Creates [`OBJECTS`], and waits until all pods are ready.
-fn run_pods(sandbox: &Sandbox, folder: &Path) -> Result<()> {
-    let config = folder.join("rest.kubeconfig");
-    std::fs::write(&config, sandbox.kubeconfig()?)?;
-    let tools = kubectl::folder(&folder.with_file_name("tools"))?;
-    let program = tools.map_or_else(|| "kubectl".into(), |tools| tools.join("kubectl"));
-    let kubectl = |arguments: &[&str]| {
-        let mut command = Command::new(&program);
-        command.arg("--kubeconfig").arg(&config).args(arguments);
-        command
-    };
-    let objects = folder.join("rest.yaml");
-    std::fs::write(&objects, OBJECTS)?;
-    said(kubectl(&["apply", "-f"]).arg(objects))?;
-    said(&mut kubectl(&["wait", "-n", "rest", "--for=condition=Available", "deployment", "--all", READY]))?;
-    Ok(())
 }
 
 /// Resident memory of a process, in MiB.

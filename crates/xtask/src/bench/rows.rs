@@ -4,7 +4,8 @@
 //! kube-scheduler. Their memory is that of all of the control plane's processes together.
 
 use super::{
-    costs,
+    costs, crowds, death,
+    fleet::{self, Stage},
     lab::Lab,
     pods, rest,
     row::{Measured, Row},
@@ -15,6 +16,10 @@ use super::{
 /// Units of processor time.
 const MICROSECONDS: &str = "us";
 const MILLISECONDS: &str = "ms";
+
+/// Units of a value and of its processor time.
+const TRAFFIC: [&str; 2] = ["Gbit/s", "s/GB"];
+const FLEET: [&str; 2] = ["s", "ms/worker"];
 
 /// All rows, in the order they are run.
 pub(crate) const ROWS: &[Row] = &[
@@ -36,7 +41,11 @@ pub(crate) const ROWS: &[Row] = &[
         reference: Some((1388.0 + 392.0, Some(758.0))),
         run: costs::loaded,
     },
-    request("schedule", "pods placed, scheduler alone", None, costs::scheduler_alone),
+    request("crowd-watchers", "events to 10,000 watchers", None, crowds::watchers),
+    own("crowd-stalled", "added by 100 stalled watchers", ["MiB", "ms"], |lab| crowds::peak(lab, "crowd-stalled")),
+    own("crowd-lists", "added by 100 lists of 25 MB at once", ["MiB", "ms"], |lab| crowds::peak(lab, "crowd-lists")),
+    own("memory-state", "state in memory, beside its JSON", ["times", "us/create"], crowds::state),
+    request("schedule", "placed with affinity and spreading", None, costs::scheduler_alone),
     request("schedule-api", "2,000 pods bound through the API", Some((477.0, None)), costs::scheduler),
     Row {
         name: "idle-control",
@@ -54,24 +63,25 @@ pub(crate) const ROWS: &[Row] = &[
         reference: None,
         run: |lab| costs::idle(lab, "dataplane"),
     },
-    Row {
-        name: "rest",
-        what: "a node at rest, 50 pods, all on",
-        unit: "MiB",
-        cpu_unit: "ms/s",
-        // The goal, not another's figure.
-        reference: Some((80.0, Some(10.0))),
-        run: rest::run,
-    },
+    own("rest-50", "a node at rest, 50 pods, all on", ["MiB", "ms/s"], |lab| rest::run(lab, 50)),
+    own("rest-17", "the same with 17 pods", ["MiB", "ms/s"], |lab| rest::run(lab, 17)),
     time("start-new", "start to ready, a new cluster", Some((2000.0, None)), times::founded),
     time("start-again", "start to ready, after a kill", Some((2000.0, None)), times::restarted),
     time("join", "start of a joining node to ready", None, times::joined),
-    time("pod", "create of a pod to Running", None, pods::run),
+    time("pod", "create of a pod to Running", None, |lab| pods::run(lab, "pods")),
+    time("pod-stream", "the same, ten a second", None, |lab| pods::run(lab, "pods-stream")),
     time("ctr", "ctr run of the same image", None, pods::ctr),
     time("failover", "leader killed to next write", None, times::failover),
-    traffic("net-pods", "pod to pod on another node, TCP", |lab| traffic::on(lab, Way::Pods)),
-    traffic("net-wireguard", "the same by wireguard-go, node to node", |lab| traffic::on(lab, Way::WireGuard)),
-    traffic("net-veth", "the same by plain veth and bridge", |lab| traffic::on(lab, Way::Veth)),
+    time("dead-machine", "power lost to out of Services", None, death::run),
+    own("net-pods", "pod to pod on another node, TCP", TRAFFIC, |lab| traffic::on(lab, Way::Pods)),
+    own("net-wireguard", "the same by wireguard-go, node to node", TRAFFIC, |lab| traffic::on(lab, Way::WireGuard)),
+    own("net-veth", "the same by plain veth and bridge", TRAFFIC, |lab| traffic::on(lab, Way::Veth)),
+    own("fleet-join", "workers join, 200 at once", FLEET, |lab| fleet::stage(lab, Stage::Join)),
+    own("fleet-deploy", "Deployments and Services, to ready", FLEET, |lab| fleet::stage(lab, Stage::Deploy)),
+    own("fleet-rest", "a minute of rest", FLEET, |lab| fleet::stage(lab, Stage::Rest)),
+    own("fleet-roll", "rolling update of all", FLEET, |lab| fleet::stage(lab, Stage::Roll)),
+    own("fleet-lose", "a third lost, to no ready endpoint", FLEET, |lab| fleet::stage(lab, Stage::Lose)),
+    own("fleet-failover", "leader killed to next write", FLEET, |lab| fleet::stage(lab, Stage::Failover)),
 ];
 
 const fn request(
@@ -92,8 +102,14 @@ const fn time(
     Row { name, what, unit: "ms", cpu_unit: MILLISECONDS, reference, run }
 }
 
-const fn traffic(name: &'static str, what: &'static str, run: fn(&mut Lab) -> anyhow::Result<Measured>) -> Row {
-    Row { name, what, unit: "Gbit/s", cpu_unit: "s/GB", reference: None, run }
+/// One without a reference.
+const fn own(
+    name: &'static str,
+    what: &'static str,
+    [unit, cpu_unit]: [&'static str; 2],
+    run: fn(&mut Lab) -> anyhow::Result<Measured>,
+) -> Row {
+    Row { name, what, unit, cpu_unit, reference: None, run }
 }
 
 fn rate(lab: &mut Lab, what: &str, clients: u32) -> anyhow::Result<Measured> {

@@ -13,7 +13,7 @@ use super::{
     node::{QUORUM_LIMIT, eventually},
     said,
 };
-use crate::{system, test::PACKAGES};
+use crate::{kubectl, system, test::PACKAGES};
 
 /// The image that pods run.
 pub(crate) const IMAGE: &str = "mesh.test/busybox:1";
@@ -27,6 +27,7 @@ const RUN: &str = "/run/mesh-dev";
 pub(crate) struct Sandbox {
     mesh: PathBuf,
     name: &'static str,
+    folder: PathBuf,
     /// The image as an archive.
     pub(crate) archive: PathBuf,
 }
@@ -39,7 +40,7 @@ impl Sandbox {
     pub(crate) fn up(mesh: &Path, folder: &Path, name: &'static str, nodes: usize) -> Result<Self> {
         ensure!(system::is_root(), "nodes with pods need network namespaces and containerd: run this as root");
         system::install(PACKAGES)?;
-        let sandbox = Self { mesh: mesh.into(), name, archive: folder.join("busybox.tar") };
+        let sandbox = Self { mesh: mesh.into(), name, folder: folder.into(), archive: folder.join("busybox.tar") };
         sandbox.down()?;
         sandbox.dev(&["up", "--nodes", &nodes.to_string()])?;
         Image::busybox(IMAGE)?.write(&sandbox.archive)?;
@@ -58,7 +59,8 @@ impl Sandbox {
         self.dev(&["down"]).map(drop)
     }
 
-    fn dev(&self, arguments: &[&str]) -> Result<String> {
+    /// Runs a command of `mesh dev` on these nodes.
+    pub(crate) fn dev(&self, arguments: &[&str]) -> Result<String> {
         said(Command::new(&self.mesh).arg("dev").args(arguments).args(["--name", self.name]))
     }
 
@@ -68,6 +70,23 @@ impl Sandbox {
     /// Where there is none.
     pub(crate) fn kubeconfig(&self) -> Result<String> {
         self.dev(&["kubeconfig", "node-1"])
+    }
+
+    /// Runs kubectl as the administrator; returns what it printed.
+    pub(crate) fn kubectl(&self, arguments: &[&str]) -> Result<String> {
+        let config = self.folder.join("sandbox.kubeconfig");
+        std::fs::write(&config, self.kubeconfig()?)?;
+        let tools = kubectl::folder(&self.folder.with_file_name("tools"))?;
+        let program = tools.map_or_else(|| "kubectl".into(), |tools| tools.join("kubectl"));
+        said(Command::new(program).arg("--kubeconfig").arg(config).args(arguments))
+    }
+
+    /// Creates objects, and waits until all Deployments are available.
+    pub(crate) fn deploy(&self, objects: &str) -> Result<()> {
+        let file = self.folder.join("objects.yaml");
+        std::fs::write(&file, objects)?;
+        self.kubectl(&["apply", "-f", &file.to_string_lossy()])?;
+        self.kubectl(&["wait", "-A", "--for=condition=Available", "deployment", "--all", "--timeout=300s"]).map(drop)
     }
 
     /// The first node's API server.

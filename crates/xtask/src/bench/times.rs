@@ -67,18 +67,26 @@ pub(crate) fn joined(lab: &mut Lab) -> Result<Measured> {
 
 /// The leader of three is killed, and another node asked to write.
 pub(crate) fn failover(lab: &mut Lab) -> Result<Measured> {
+    let mut nodes = voters(lab)?;
+    let measured = repeat(lab.repeats * KILLS, || Ok(vec![gap(lab, &mut nodes)?]))?;
+    nodes.into_iter().try_for_each(Node::wipe)?;
+    Ok(measured)
+}
+
+/// A new cluster of three that vote.
+pub(super) fn voters(lab: &Lab) -> Result<Vec<Node>> {
     let mut nodes: Vec<Node> = (FIRST..FIRST + VOTERS).map(|number| lab.spare(number)).collect();
     start(&mut nodes[0], None)?;
     let line = nodes[0].ask(&["token", "create"])?;
     for node in &mut nodes[1..] {
         start(node, Some(&line))?;
     }
-    let measured = repeat(lab.repeats * KILLS, || Ok(vec![gap(lab, &mut nodes)?]))?;
-    nodes.into_iter().try_for_each(Node::wipe)?;
-    Ok(measured)
+    node::settled(&mut nodes)?;
+    Ok(nodes)
 }
 
-fn gap(lab: &Lab, nodes: &mut [Node]) -> Result<(Duration, u64)> {
+/// Kills their leader and starts it again; the time until the next write, and the processor time it took.
+pub(super) fn gap(lab: &Lab, nodes: &mut [Node]) -> Result<(Duration, u64)> {
     node::settled(nodes)?;
     let status = nodes[0].ready()?;
     let leader = nodes.iter().position(|node| status["leader"] == *node.name).context("there is no leader")?;
@@ -101,7 +109,8 @@ fn start(node: &mut Node, join: Option<&str>) -> Result<(Duration, u64)> {
     Ok((began.elapsed(), cpu_microseconds(&[node.pid()?])?))
 }
 
-fn repeat(times: u16, mut run: impl FnMut() -> Result<Vec<(Duration, u64)>>) -> Result<Measured> {
+/// Times and processor times of so many runs, summed up.
+pub(super) fn repeat(times: u16, mut run: impl FnMut() -> Result<Vec<(Duration, u64)>>) -> Result<Measured> {
     let (began, mut all) = (Instant::now(), Vec::new());
     for _ in 0..times {
         all.extend(run()?);

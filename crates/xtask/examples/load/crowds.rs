@@ -1,0 +1,97 @@
+//! Many clients at once: [`watchers`] that read, [`stalled`] ones that do not, and [`lists`].
+
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use bytes::Bytes;
+use http::Method;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use tokio::task::JoinSet;
+
+use crate::{
+    Target,
+    client::{Client, JSON},
+    requests::spread,
+    sample::{Sample, cpu_microseconds},
+};
+
+const NAMESPACE: &str = "crowd";
+const COLLECTION: &str = "/api/v1/namespaces/crowd/configmaps";
+
+/// Connections that clients share.
+const CONNECTIONS: u64 = 100;
+
+/// Objects made while they watch.
+const CREATES: u64 = 100;
+
+/// `count` ConfigMaps of 1 KiB, for the others to list.
+pub(crate) async fn fill(target: &Target) -> Result<Sample> {
+    target.client.create_namespace(NAMESPACE).await?;
+    measure(target, target.count, create(target, target.count)).await
+}
+
+/// `count` watchers of what is there. An operation is one event at one of them.
+pub(crate) async fn watchers(target: &Target) -> Result<Sample> {
+    let from = target.client.revision(COLLECTION).await?;
+    let watches = ask(target, &format!("watch=true&resourceVersion={from}")).await?;
+    let readers: JoinSet<_> = watches.into_iter().map(|watch| read_lines(watch, CREATES)).collect();
+    let all = async {
+        create(target, CREATES).await?;
+        readers.join_all().await.into_iter().collect()
+    };
+    measure(target, target.count * CREATES, all).await
+}
+
+/// `count` watchers that ask for all that is there, and do not read it.
+pub(crate) async fn stalled(target: &Target) -> Result<Sample> {
+    let _watches = ask(target, "watch=true").await?;
+    let wait = async {
+        tokio::time::sleep(target.limit).await;
+        create(target, CREATES).await
+    };
+    measure(target, target.count, wait).await
+}
+
+/// `count` lists of what is there, which have all begun before one is read.
+pub(crate) async fn lists(target: &Target) -> Result<Sample> {
+    let all = async {
+        let readers: JoinSet<_> = ask(target, "").await?.into_iter().map(|list| read_lines(list, 1)).collect();
+        readers.join_all().await.into_iter().collect()
+    };
+    measure(target, target.count, all).await
+}
+
+async fn measure(target: &Target, operations: u64, work: impl Future<Output = Result<()>>) -> Result<Sample> {
+    let (start, cpu) = (Instant::now(), cpu_microseconds(&target.pids)?);
+    work.await?;
+    Ok(Sample::new(operations, Vec::new(), start.elapsed(), cpu_microseconds(&target.pids)? - cpu))
+}
+
+async fn create(target: &Target, count: u64) -> Result<()> {
+    let one = |client: Client, number| async move {
+        client.create(NAMESPACE, &format!("c{}-{number}", std::process::id())).await.map(drop)
+    };
+    spread(&target.client, count, one).await
+}
+
+/// `count` answers to one question, unread.
+async fn ask(target: &Target, query: &str) -> Result<Vec<Incoming>> {
+    let (path, mut answers) = (format!("{COLLECTION}?{query}"), Vec::new());
+    for _ in 0..CONNECTIONS {
+        let client = Client::connect(&target.server, &target.identity).await?;
+        for _ in 0..target.count / CONNECTIONS {
+            answers.push(client.send(Method::GET, &path, JSON, Bytes::new()).await?.into_body());
+        }
+    }
+    Ok(answers)
+}
+
+async fn read_lines(mut answer: Incoming, lines: u64) -> Result<()> {
+    let mut read = 0;
+    while read < lines {
+        let data = answer.frame().await.context("an answer ended early")??.into_data().unwrap_or_default();
+        read += data.iter().filter(|byte| **byte == b'\n').count() as u64;
+    }
+    Ok(())
+}

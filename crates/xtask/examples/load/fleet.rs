@@ -1,0 +1,106 @@
+//! What is done to a large cluster, each until its API tells that it is over: [`nodes`], [`deploy`], [`roll`], [`lose`].
+
+use std::{collections::HashMap, time::Instant};
+
+use anyhow::Result;
+use http::Method;
+use serde_json::{Value, json};
+
+use crate::{
+    Target,
+    client::{Client, JSON},
+    events::Events,
+    requests::spread,
+    sample::Sample,
+};
+
+/// Pods of a Deployment, which has a Service.
+const REPLICAS: u64 = 6;
+
+/// Deployments of a namespace.
+const NEIGHBOURS: u64 = 10;
+
+/// Until `count` nodes are ready.
+pub(crate) async fn nodes(target: &Target) -> Result<Sample> {
+    let is_ready = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
+    let is = |node: &Value| items(&node["status"]["conditions"]).any(is_ready);
+    until(target, "/api/v1/nodes", is, target.count).await
+}
+
+/// `count` Deployments with a Service each, until all their pods are ready.
+pub(crate) async fn deploy(target: &Target) -> Result<Sample> {
+    spread(&target.client, target.count, create).await?;
+    rolled_out(target, 1).await
+}
+
+/// Another template for each, until all pods have it and are ready.
+pub(crate) async fn roll(target: &Target) -> Result<Sample> {
+    let change = |client: Client, number| async move {
+        let path = format!("/apis/apps/v1/namespaces/{}/deployments/app-{number}", namespace(number));
+        let patch = r#"{"spec":{"template":{"metadata":{"labels":{"version":"2"}}}}}"#;
+        client.call(Method::PATCH, &path, "application/merge-patch+json", patch.into()).await.map(drop)
+    };
+    spread(&target.client, target.count, change).await?;
+    rolled_out(target, 2).await
+}
+
+/// Until no endpoint is ready on the first `count` nodes, which are dead.
+pub(crate) async fn lose(target: &Target) -> Result<Sample> {
+    let is_stale = |endpoint: &Value| {
+        let node = endpoint["nodeName"].as_str().and_then(|name| name.strip_prefix('w')?.parse::<u64>().ok());
+        endpoint["conditions"]["ready"] == true && node.is_some_and(|node| node < target.count)
+    };
+    let is = |slice: &Value| items(&slice["endpoints"]).any(is_stale);
+    until(target, "/apis/discovery.k8s.io/v1/endpointslices", is, 0).await
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn namespace(number: u64) -> String {
+    format!("team-{}", number / NEIGHBOURS)
+}
+
+async fn create(client: Client, number: u64) -> Result<()> {
+    let (namespace, name) = (namespace(number), format!("app-{number}"));
+    client.create_namespace(&namespace).await?;
+    let labels = json!({ "app": name });
+    let pod =
+        json!({ "metadata": { "labels": labels }, "spec": { "containers": [{ "name": "c", "image": "swarm:1" }] } });
+    let service = json!({ "selector": labels, "ports": [{ "port": 80 }] });
+    let deployment = json!({ "replicas": REPLICAS, "selector": { "matchLabels": labels }, "template": pod });
+    for (root, version, kind, spec) in
+        [("api", "v1", "Service", service), ("apis", "apps/v1", "Deployment", deployment)]
+    {
+        let path = format!("/{root}/{version}/namespaces/{namespace}/{}s", kind.to_lowercase());
+        let object = json!({ "apiVersion": version, "kind": kind, "metadata": { "name": name }, "spec": spec });
+        client.call(Method::POST, &path, JSON, object.to_string().into()).await?;
+    }
+    Ok(())
+}
+
+async fn rolled_out(target: &Target, generation: u64) -> Result<Sample> {
+    let is = |deployment: &Value| {
+        let (status, counts) = (&deployment["status"], ["replicas", "updatedReplicas", "readyReplicas"]);
+        status["observedGeneration"] == generation && counts.iter().all(|count| status[count] == REPLICAS)
+    };
+    until(target, "/apis/apps/v1/deployments", is, target.count).await
+}
+
+/// Until so many objects of a collection are so. As an informer does, it begins anew where its watch ends.
+async fn until(target: &Target, collection: &str, is: impl Fn(&Value) -> bool, wanted: u64) -> Result<Sample> {
+    let start = Instant::now();
+    loop {
+        let mut events = Events::with_state(&target.client, collection).await?;
+        let (mut all, mut count, mut is_whole) = (HashMap::new(), 0, false);
+        while let Ok((kind, object)) = events.next().await {
+            is_whole |= kind == "BOOKMARK";
+            let now = u64::from(kind != "DELETED" && is(&object));
+            count = count + now - all.insert(object["metadata"]["uid"].to_string(), now).unwrap_or(0);
+            if is_whole && count == wanted {
+                return Ok(Sample::new(wanted, Vec::new(), start.elapsed(), 0));
+            }
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! A large cluster on one machine: three voters, and workers that are whole nodes but for containers and data plane. Main function: [`stage`].
+
+use std::{
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result};
+
+use super::{costs::resident, lab::Lab, node::Node, row::Measured, sample::cpu_microseconds, swarm::Swarm, times};
+
+/// Room for the pods of 16,384 machines.
+const POD_RANGE: &str = "10.64.0.0/10";
+
+/// A whole number of the periods of all that wakes by the clock.
+const REST: Duration = Duration::from_secs(60);
+
+/// What happens to it, in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// All workers join, until they are ready.
+    Join,
+    /// All Deployments are made, until their pods are ready.
+    Deploy,
+    /// Nothing.
+    Rest,
+    /// All Deployments get another template.
+    Roll,
+    /// A third of the workers is killed, until the API has no ready endpoint on them.
+    Lose,
+    /// The leader is killed, until the next write.
+    Failover,
+}
+
+/// The cluster.
+#[derive(Debug)]
+pub(crate) struct Fleet {
+    voters: Vec<Node>,
+    /// With how many workers each is to have. The first is the one that is lost.
+    swarms: Vec<(Swarm, u32)>,
+    done: Vec<Stage>,
+}
+
+/// Seconds that a stage takes, and processor time of each worker. The stages that it needs come first.
+pub(crate) fn stage(lab: &mut Lab, stage: Stage) -> Result<Measured> {
+    let mut fleet = lab.fleet.take().map_or_else(|| Fleet::found(lab), Ok)?;
+    for needed in [Stage::Join, Stage::Deploy].into_iter().take_while(|needed| *needed != stage) {
+        if !fleet.done.contains(&needed) {
+            fleet.measure(lab, needed)?;
+        }
+    }
+    let measured = fleet.measure(lab, stage);
+    lab.fleet = Some(fleet);
+    measured
+}
+
+impl Fleet {
+    fn found(lab: &Lab) -> Result<Self> {
+        let voters = times::voters(lab)?;
+        voters[0].ask(&["pod-range", "add", POD_RANGE])?;
+        let (line, third) = (voters[0].ask(&["token", "create"])?, lab.workers / 3);
+        let swarm = |(first, count)| Ok((Swarm::start(&lab.programs, &line, first)?, count));
+        let swarms = [(0, third), (third, lab.workers - third)].into_iter().map(swarm).collect::<Result<_>>()?;
+        Ok(Self { voters, swarms, done: Vec::new() })
+    }
+
+    fn measure(&mut self, lab: &Lab, stage: Stage) -> Result<Measured> {
+        self.done.push(stage);
+        let deployments = lab.deployments;
+        match stage {
+            Stage::Join => self.costs(|fleet| {
+                fleet.swarms.iter_mut().try_for_each(|(swarm, count)| swarm.grow(*count))?;
+                fleet.load(lab, "fleet-nodes", lab.workers)
+            }),
+            Stage::Deploy => self.costs(|fleet| fleet.load(lab, "fleet-deploy", deployments)),
+            Stage::Rest => self.costs(|_| {
+                // measured: what processes take over time is what this is about
+                sleep(REST);
+                Ok(())
+            }),
+            Stage::Roll => self.costs(|fleet| fleet.load(lab, "fleet-roll", deployments)),
+            Stage::Lose => self.costs(|fleet| {
+                let (_, lost) = fleet.swarms.remove(0);
+                fleet.load(lab, "fleet-lose", lost)
+            }),
+            Stage::Failover => {
+                let (gap, _) = times::gap(lab, &mut self.voters)?;
+                Ok(Measured { value: gap.as_secs_f64(), ..Measured::default() })
+            }
+        }
+    }
+
+    fn load(&self, lab: &Lab, what: &str, count: u32) -> Result<()> {
+        let voter = &self.voters[0];
+        lab.load_at(what, count, &voter.server, &voter.ask(&["kubeconfig"])?, &[voter.pid()?]).map(drop)
+    }
+
+    /// What something takes of each worker that stays, and of each voter.
+    fn costs(&mut self, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<Measured> {
+        let (swarm, workers) = self.swarms.last().context("there are workers")?;
+        let workers = f64::from(*workers);
+        let pids =
+            [Ok(swarm.pid())].into_iter().chain(self.voters.iter().map(Node::pid)).collect::<Result<Vec<_>>>()?;
+        let before = pids.iter().map(|pid| cpu_microseconds(&[*pid])).collect::<Result<Vec<_>>>()?;
+        let began = Instant::now();
+        work(self)?;
+        let value = began.elapsed().as_secs_f64();
+        let cost =
+            |(pid, before): (&u32, u64)| Ok(((cpu_microseconds(&[*pid])? - before) as f64 / 1e6, resident(*pid)?));
+        let costs = pids.iter().zip(before).map(cost).collect::<Result<Vec<_>>>()?;
+        let voters: Vec<_> = costs[1..].iter().map(|(cpu, memory)| format!("{cpu:.1} s and {memory:.0} MiB")).collect();
+        let note = format!("a worker {:.1} MiB; voters {}", costs[0].1 / workers, voters.join(", "));
+        Ok(Measured { value, cpu: costs[0].0 * 1e3 / workers, note, latency: None })
+    }
+}
