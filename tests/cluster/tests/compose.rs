@@ -21,6 +21,19 @@ const PODS: &[Row] = &[
     row("rollout status -n a deployment/caller --timeout=120s", &["successfully rolled out"]),
 ];
 
+const BATTERIES: &[Row] = &[
+    with("apply -n a -f -", include_str!("compose/batteries.yaml"), &["pod/fenced created"]),
+    becomes("top nodes", &["node-1", "node-5", "!unknown"]),
+    becomes("get -n a deployment/web", &["4/4"]),
+    becomes("get -n a service/balanced", &["10.83.7.12"]),
+    becomes("exec -n a deployment/caller -- timeout 5 wget -q -O - http://10.83.7.12:8000/", &["web-"]),
+    becomes("exec -n a deployment/caller -- timeout 5 wget -q -O - http://10.83.7.13/", &["web-"]),
+    becomes("get --raw /mesh/v1/logs?labelSelector=app%3Dfenced", &["no way out"]),
+    becomes("get --raw /mesh/v1/events?name=fenced", &["Started"]),
+    becomes("get --raw /mesh/prometheus/api/v1/query?query=container_cpu_usage_seconds_total", &["web-"]),
+    row("get --raw /ui/", &["<title>Mesh</title>"]),
+];
+
 #[test]
 fn five_nodes_in_containers_are_a_cluster() {
     let compose = Compose::start(PROJECT).unwrap();
@@ -29,6 +42,7 @@ fn five_nodes_in_containers_are_a_cluster() {
         let (first, second) = (kubectl(&compose, 1).unwrap(), kubectl(&compose, 2).unwrap());
         steps.step("pods run in them", || PODS.iter().try_for_each(|row| row.run(&first, "a")));
         steps.step("pods call a Service by name", || call(&first));
+        steps.step("figures, scaling, the past, ways in and policies are there", || batteries(&compose, &first));
         steps.step("`mesh chaos` breaks them, and mends them", || broken(&compose));
         steps.step("it breaks nobody else's containers", || spared(&compose));
         steps.step("a killed node is missed, and nothing else", || killed(&compose, &second));
@@ -69,6 +83,13 @@ fn kubectl(compose: &Compose, number: usize) -> Result<Kubectl> {
 fn call(kubectl: &Kubectl) -> Result<()> {
     let exec = "exec -n a deployment/caller -- timeout 10 wget -q -O - http://web/";
     eventually("an answer", LIMIT, || kubectl.prints(exec, "", &["web-"])).map(drop)
+}
+
+fn batteries(compose: &Compose, kubectl: &Kubectl) -> Result<()> {
+    BATTERIES.iter().try_for_each(|row| row.run(kubectl, "a"))?;
+    let inspected = compose.within("node-1", "mesh inspect a/fenced --to web:80")?;
+    ensure!(inspected.to_string().contains("dropped: isolated by"), "{inspected}");
+    Ok(())
 }
 
 /// Each fault that needs no time is seen where it acts; nothing waits for what the cluster makes of it.
