@@ -4,7 +4,7 @@
 //! is polled). Overflow makes it drop its buffer and fall behind, so a stalled watcher keeps nothing alive.
 //! Locks are taken in the order hub, subscription.
 
-use std::{collections::VecDeque, task::Poll, task::Waker};
+use std::{collections::VecDeque, task::Waker};
 
 use parking_lot::Mutex;
 
@@ -14,7 +14,7 @@ use crate::{Batch, Revision, Scope, WatchError, Window};
 /// Transactions a live watcher may leave unread: some 10 ms of a busy cluster. More is read from the window.
 pub(super) const BUFFERED_BATCHES: usize = 64;
 
-/// Transactions of the window looked through per poll, so that catching up holds the hub's lock for microseconds.
+/// Transactions of the window looked through at a time, so that catching up holds the hub's lock for microseconds.
 const SCANNED_BATCHES: usize = 512;
 
 /// A watcher as the hub sees it.
@@ -99,25 +99,23 @@ impl Subscription {
         Buffered::Empty
     }
 
-    /// Reads on from the window, called under the hub's lock. Ready: poll the buffer again. Pending: only a part of
-    /// the window was looked through, and nothing found.
-    pub(super) fn catch_up(&self, window: &Window, compacted: Revision) -> Poll<()> {
+    /// Reads a further part of the window, called under the hub's lock.
+    pub(super) fn catch_up(&self, window: &Window, compacted: Revision) {
         let mut inner = self.inner.lock();
-        let Some(mut reached) = inner.behind else { return Poll::Ready(()) };
+        let Some(mut reached) = inner.behind else { return };
         if reached < compacted {
             inner.ended.get_or_insert(WatchError::Lagged);
-            return Poll::Ready(());
+            return;
         }
         for (scanned, batch) in window.after(reached).enumerate() {
             if scanned == SCANNED_BATCHES || inner.buffer.len() == BUFFERED_BATCHES {
                 inner.behind = Some(reached);
-                return if inner.buffer.is_empty() { Poll::Pending } else { Poll::Ready(()) };
+                return;
             }
             inner.buffer.extend(within(&self.scope, batch));
             reached = batch[0].revision;
         }
         inner.behind = None;
-        Poll::Ready(())
     }
 }
 

@@ -21,7 +21,6 @@ fn write(state: &mut State, hub: &Hub, key: &str) -> Revision {
 /// Revisions that can be read without waiting, and the error after them.
 fn drain(watch: &mut Watch) -> (Vec<u64>, Option<WatchError>) {
     let mut revisions = Vec::new();
-    // A catching-up watch may ask to be polled again: bounded by the window.
     for _ in 0..WINDOW_EVENTS {
         match watch.next().now_or_never() {
             Some(Some(Ok(batch))) => revisions.push(batch[0].revision.0),
@@ -61,6 +60,14 @@ fn a_quiet_scope_does_not_lag_behind_a_busy_store() {
     assert_eq!(hub.as_of(&state.view(), Revision(compacted.0 - 1)), None);
     let early = hub.watch(scope(""), Revision(1)).err().unwrap();
     assert_eq!(early, WatchError::Compacted { wanted: Revision(1), oldest: state.view().compacted() });
+}
+
+#[test]
+fn a_watch_that_is_pending_has_missed_nothing() {
+    let (mut state, hub) = (State::default(), Hub::default());
+    (0..2_000).for_each(|_| _ = write(&mut state, &hub, "/busy"));
+    let last = write(&mut state, &hub, "/quiet");
+    assert_eq!(drain(&mut hub.watch(scope("/quiet"), Revision(0)).unwrap()), (vec![last.0], None));
 }
 
 #[test]

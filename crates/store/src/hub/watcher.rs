@@ -10,7 +10,8 @@ use super::subscription::{Buffered, Subscription};
 use super::{Hub, Inner};
 use crate::{Batch, WatchError};
 
-/// Yields the batches of one subscription; gives the subscription back when dropped.
+/// Yields the batches of one subscription; gives the subscription back when dropped. It is pending only where it has yielded all that was
+/// published, however much of the window it has to look through first: bookmarks rely on that.
 #[derive(Debug)]
 pub(super) struct Watcher {
     hub: Hub,
@@ -38,10 +39,7 @@ impl Stream for Watcher {
                 }
                 Buffered::Behind => {
                     let Inner { window, compacted, .. } = &*self.hub.0.lock();
-                    if self.subscription.catch_up(window, *compacted).is_pending() {
-                        context.waker().wake_by_ref();
-                        return Poll::Pending;
-                    }
+                    self.subscription.catch_up(window, *compacted);
                 }
             }
         }
