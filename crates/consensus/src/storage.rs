@@ -40,8 +40,9 @@ impl Storage for Node {
 
     fn behind(&self) -> Option<Duration> {
         let age = self.inner.contact.age(&self.inner.raft);
-        // A leader shows itself several times per lease; one that does not may be gone.
-        (age > self.inner.config.lease() * 2).then_some(age)
+        // A leader shows itself several times per lease; one that does not may be gone. It is answered only as often as it calls.
+        let between_calls = if self.inner.raft.is_leader() { crate::pulse::CALL_PERIOD } else { Duration::ZERO };
+        (age > self.inner.config.lease() * 2 + between_calls).then_some(age)
     }
 }
 

@@ -221,6 +221,7 @@ async fn a_write_after_a_rest_does_not_wait_for_the_leaders_next_call() {
     for turn in 0..12 {
         // awaited: the ends of rests in virtual time, which lie all over the second between two calls
         tokio::time::sleep(Duration::from_millis(3170)).await;
+        assert!(cluster.nodes.iter().all(|node| node.behind().is_none()), "rest {turn} looks like a lost quorum");
         let began = tokio::time::Instant::now();
         cluster.nodes[turn % 3].propose(put(turn as u128, "key", "value", vec![])).await.expect("a quorum");
         assert!(began.elapsed() < Duration::from_millis(40), "write {turn} took {:?}", began.elapsed());
