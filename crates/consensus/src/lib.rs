@@ -20,7 +20,6 @@ mod machine;
 mod media;
 mod membership;
 mod node;
-mod pacemaker;
 mod peers;
 mod propose;
 mod pulse;

@@ -127,16 +127,16 @@ impl Engine {
     /// Opens a datagram; a packet that is admitted is where it lay.
     fn unseal(&self, inbox: &mut Inbox, datagram: &mut [u8]) -> Result<Option<Piece>, Unopened> {
         let header = Header::read(datagram).ok_or(Unopened::Forged)?;
-        let (opener, length) = match &mut inbox.opener {
-            Some((id, opener)) if *id == header.id => (&*opener, opener.open(header, datagram)?),
-            other => {
+        let opener = match &inbox.opener {
+            Some((id, opener)) if *id == header.id => opener.clone(),
+            _ => {
                 let opener = self.openers.get(header.id).ok_or(Unopened::Forged)?;
-                let length = opener.open(header, datagram)?;
-                opener.slot.hear();
                 inbox.admitted = None;
-                (&other.insert((header.id, opener)).1, length)
+                inbox.opener = Some((header.id, opener.clone()));
+                opener
             }
         };
+        let length = opener.open(header, datagram)?;
         let packet = &datagram[HEADER..HEADER + length];
         match header.kind {
             Kind::Packet | Kind::Partial => {
@@ -144,7 +144,7 @@ impl Engine {
                 let is_good = self.admits(&opener.slot, packet, &mut inbox.admitted);
                 return Ok(is_good.then_some(Piece { at: HEADER, length, is_partial }));
             }
-            Kind::Probe => self.tell_heard(opener, length),
+            Kind::Probe => self.tell_heard(&opener, length),
             Kind::Heard => {
                 let heard = packet.first_chunk().map_or(0, |bytes| u16::from_be_bytes(*bytes));
                 let tunnel = opener.tunnel.upgrade();
@@ -152,6 +152,7 @@ impl Engine {
                     sealed.probe(|probe| probe.heard(heard.into()));
                 }
             }
+            // Those belong to the control port.
             Kind::Pulse => {}
         }
         Ok(None)
