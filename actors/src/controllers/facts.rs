@@ -55,10 +55,11 @@ pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<()
         let view = context.raft.read(Freshness::AtLeast(newest)).await?;
         let term = context.leading();
         let now = Arc::new(of(&view, context));
+        // Before this ends: the next round may wake keys before it follows facts again.
+        queues.objects.note(term, &view, now.clone());
         if authorities.replace(now.root_ca_pem.clone()).is_some_and(|known| known != now.root_ca_pem) {
             return Ok(());
         }
-        queues.objects.note(term, &view, now.clone());
         if before != now {
             queues.tell_facts(&news(&before, &now));
         }
