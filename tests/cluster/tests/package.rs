@@ -96,7 +96,8 @@ fn a_package_comes_is_upgraded_and_goes_without_a_trace() {
         let old = machine.run(process)?.run()?.prints(&[])?;
         let package = machine.copy(&second)?;
         machine.run(&format!("dpkg -i {package}"))?.run()?.prints(&["Setting up mesh"])?;
-        let new = machine.run(process)?.run()?.prints(&["!0\n"])?;
+        let new = machine.run(process)?.run()?.prints(&[])?;
+        ensure!(new.trim() != "0", "no program runs");
         ensure!(old != new, "the old program runs on");
         machine.run("mesh status --wait")?.run()?.prints(&["ready"])?;
         let callers = callers.as_ref().context("callers run")?;
