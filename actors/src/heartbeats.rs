@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use crate::context::Context;
@@ -132,10 +132,9 @@ async fn beat(context: Arc<Context>, voter: NodeId, words: Arc<Words>) {
 
 /// Where there is no connection beside which it can go, asking makes one.
 async fn pulse(context: &Context, voter: NodeId) {
-    let mut ticks = interval(PERIOD);
     loop {
-        ticks.tick().await;
         context.endpoint.pulse(voter, Protocol::Rpc, 0);
+        clock::tick(PERIOD).await;
     }
 }
 
@@ -151,14 +150,12 @@ async fn ask(context: &Context, voter: NodeId, words: &Words) {
 
 async fn ask_on(context: &Context, voter: NodeId, words: &Words) -> Result<(), Error> {
     let mut channel = context.endpoint.open(voter, Protocol::Rpc, HEARTBEAT).await?;
-    let mut ticks = interval(ASK_PERIOD);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
         channel.send(&[]).await?;
         let answer = timeout(ANSWER_LIMIT, channel.receive()).await??.ok_or("it hung up")?;
         let answer = if answer.is_empty() { None } else { Some(serde_json::from_slice(&answer)?) };
         words.take(voter, answer, Instant::now());
+        clock::tick(ASK_PERIOD).await;
     }
 }
 

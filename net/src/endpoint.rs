@@ -14,7 +14,7 @@ use crate::{
     pool::{Pool, Traffic},
     socket::{Adapter, Datagrams, sifted::Sifted, udp::Udp},
     tls::{self, Credentials},
-    transport::{self, CONNECTION_WINDOW_UNJUDGED, STREAMS_UNJUDGED},
+    transport,
 };
 pub use crate::{
     tls::TlsError,
@@ -107,7 +107,7 @@ impl Endpoint {
     fn start_on(config: EndpointConfig, socket: Arc<dyn quinn::AsyncUdpSocket>) -> Result<Self, EndpointError> {
         let credentials = Credentials::new(vec![config.certificate, config.authority], config.identity.key())?;
         let mut server = quinn::ServerConfig::with_crypto(Arc::new(tls::server(credentials.clone(), tls::CONTROL)?));
-        server.transport_config(transport::config(STREAMS_UNJUDGED, CONNECTION_WINDOW_UNJUDGED));
+        server.transport_config(transport::accepting());
         let acceptor = Arc::new(Acceptor::new(config.peers.clone(), credentials.clone()));
         let pulses = acceptor.clone();
         let endpoint = quinn::Endpoint::new_with_abstract_socket(

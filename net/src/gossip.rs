@@ -241,7 +241,9 @@ impl Runner {
     async fn spawn(&mut self) -> anyhow::Result<Running> {
         let (sender, inbox) = mpsc::channel(INBOX);
         self.inbound.connect(sender);
-        let messages = Messages::new(self.dial.clone(), self.config.id, self.config.interval, inbox);
+        let (heard, live) = (self.inbound.heard.clone(), self.live.subscribe());
+        let is_near = Arc::new(move |node| heard.pulses(node) && live.borrow().contains(&node));
+        let messages = Messages::new(self.dial.clone(), self.config.id, self.config.interval, is_near, inbox);
         let own = self.own.borrow_and_update().clone();
         chitchat::spawn_chitchat(chitchat_config(&self.config), own.into_iter().collect(), &messages).await.map(Running)
     }

@@ -31,9 +31,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A peer that grants no stream for so long is treated as unreachable.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Streams that a peer may open towards us on a connection that we dialed: none, it dials its own.
-const STREAMS_FROM_SERVER: u32 = 0;
-
 type Dialing = Shared<BoxFuture<'static, Result<Dialed, DialError>>>;
 
 /// A connection that this node opened.
@@ -216,7 +213,7 @@ pub(crate) fn client_config(
     expect: Expect,
 ) -> Result<quinn::ClientConfig, tls::TlsError> {
     let mut config = quinn::ClientConfig::new(Arc::new(tls::client(credentials, protocol, expect)?));
-    config.transport_config(transport::config(STREAMS_FROM_SERVER, transport::CONNECTION_WINDOW));
+    config.transport_config(transport::dialing());
     Ok(config)
 }
 

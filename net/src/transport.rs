@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use nix::sys::socket::{setsockopt, sockopt};
-use quinn::{TransportConfig, VarInt};
+use quinn::{AckFrequencyConfig, TransportConfig, VarInt};
 use ring::hmac;
 
 use crate::{Identity, key::sha256};
@@ -12,13 +12,14 @@ use crate::{Identity, key::sha256};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Two fit the idle timeout; one that is lost is sent again. Two members have up to ten connections, of which most carry nothing for long.
-const KEEP_ALIVE: Duration = Duration::from_secs(2);
+/// Longer than gossip rests, so that its connections need none.
+const KEEP_ALIVE: Duration = Duration::from_millis(2200);
 
 /// First guess, which times the retransmission of a lost handshake; the default is for the open internet.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 
 /// Streams that a peer may have open before it has been judged: one, which a joiner needs.
-pub(crate) const STREAMS_UNJUDGED: u32 = 1;
+const STREAMS_UNJUDGED: u32 = 1;
 
 /// Streams that a member may have open per connection: far above raft's few and the API connections one node pipes.
 pub(crate) const STREAMS: u32 = 2048;
@@ -34,17 +35,30 @@ const STREAM_WINDOW: u32 = 2 << 20;
 pub(crate) const CONNECTION_WINDOW: u32 = 32 << 20;
 
 /// The same before it has been judged: a join request, twice over.
-pub(crate) const CONNECTION_WINDOW_UNJUDGED: u32 = 64 << 10;
+const CONNECTION_WINDOW_UNJUDGED: u32 = 64 << 10;
 
 /// Bytes of a connection id: QUIC asks for at least 8 where they are random (RFC 9000 §5.1).
 const ID_LENGTH: usize = 8;
 
-/// The same for both ends, but for the streams that a peer may open and the bytes it may send unread.
-pub(crate) fn config(peer_streams: u32, window: u32) -> Arc<TransportConfig> {
+/// Of the end that dials. It alone keeps the connection alive, and its peer opens no streams: that dials its own.
+pub(crate) fn dialing() -> Arc<TransportConfig> {
+    config(0, CONNECTION_WINDOW, Some(KEEP_ALIVE))
+}
+
+/// Of the other end, until it has judged its peer.
+pub(crate) fn accepting() -> Arc<TransportConfig> {
+    config(STREAMS_UNJUDGED, CONNECTION_WINDOW_UNJUDGED, None)
+}
+
+fn config(peer_streams: u32, window: u32, keep_alive: Option<Duration>) -> Arc<TransportConfig> {
+    // What was read is acknowledged at once. Most exchanges are a packet or two, and a later acknowledgement would wake both ends once more.
+    let mut acknowledgements = AckFrequencyConfig::default();
+    acknowledgements.ack_eliciting_threshold(VarInt::from_u32(0));
     let mut config = TransportConfig::default();
     config
+        .ack_frequency_config(Some(acknowledgements))
         .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("5 s fit QUIC's 62 bits of milliseconds")))
-        .keep_alive_interval(Some(KEEP_ALIVE))
+        .keep_alive_interval(keep_alive)
         .initial_rtt(INITIAL_RTT)
         .max_concurrent_bidi_streams(VarInt::from_u32(peer_streams))
         .max_concurrent_uni_streams(VarInt::from_u32(0))

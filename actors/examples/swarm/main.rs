@@ -35,6 +35,7 @@ struct Swarm {
 
 fn main() -> Result<()> {
     heap::settle();
+    clock::lay_grid();
     tracing_subscriber::fmt()
         .with_env_filter(std::env::var("SWARM_LOG").unwrap_or_else(|_| "error".into()))
         .with_writer(std::io::stderr)

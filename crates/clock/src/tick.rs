@@ -1,13 +1,19 @@
-//! One grid of time for all that a process does again and again. Main function: [`tick`].
+//! One grid of time for all that a process does again and again. Main functions: [`lay_grid`], [`tick`].
 //!
 //! On a machine at rest being woken costs more than what is done then. Who waits here for a period wakes together with all whose periods divide it.
+//! A process that lays no grid waits whole periods: in a simulation each node has a clock of its own, which begins at no moment that repeats.
 
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+static ORIGIN: OnceLock<Instant> = OnceLock::new();
+
+/// Has the periods of this process end together from now on.
+pub fn lay_grid() {
+    ORIGIN.get_or_init(Instant::now);
+}
 
 /// Waits for the next multiple of a period: that long at most.
 pub fn tick(period: Duration) -> Sleep {
@@ -24,8 +30,12 @@ pub fn until_tick(period: Duration) -> Duration {
 /// The first multiple of a period after a moment.
 #[must_use]
 pub fn tick_after(moment: Instant, period: Duration) -> Instant {
-    let past = moment.saturating_duration_since(*ORIGIN).as_nanos() % period.as_nanos().max(1);
-    moment + period - Duration::from_nanos(past as u64)
+    multiple_after(ORIGIN.get().copied(), moment, period)
+}
+
+fn multiple_after(origin: Option<Instant>, moment: Instant, period: Duration) -> Instant {
+    let since = origin.map_or(Duration::ZERO, |origin| moment.saturating_duration_since(origin));
+    moment + period - Duration::from_nanos((since.as_nanos() % period.as_nanos().max(1)) as u64)
 }
 
 #[cfg(test)]
@@ -33,12 +43,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn periods_end_together_whenever_they_were_begun() {
-        let at = |millis| *ORIGIN + Duration::from_millis(millis);
+    fn periods_end_together_on_a_grid_and_are_whole_without_one() {
+        let origin = Instant::now();
+        let at = |millis| origin + Duration::from_millis(millis);
         for (moment, period, expect) in
             [(901, 100, 1000), (500, 500, 1000), (3, 1000, 1000), (1000, 100, 1100), (7, 0, 7)]
         {
-            assert_eq!(tick_after(at(moment), Duration::from_millis(period)), at(expect), "{moment} {period}");
+            let after = |origin| multiple_after(origin, at(moment), Duration::from_millis(period));
+            assert_eq!([after(Some(origin)), after(None)], [at(expect), at(moment + period)], "{moment} {period}");
         }
     }
 }

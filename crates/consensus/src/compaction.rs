@@ -6,13 +6,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use crate::{config::Config, limits, log::LogStore, membership::Status, node::Inner, snapshot::Snapshots};
 
 /// Between two looks. The log grows by this much time more than it need.
-const PERIOD: Duration = Duration::from_millis(250);
+const PERIOD: Duration = Duration::from_millis(200);
+
+/// The same while nothing is applied.
+const PERIOD_AT_REST: Duration = Duration::from_secs(1);
 
 /// Until a snapshot is tried again that could not be written: at first, and at most. Each try fills the disk for a moment, and
 /// writes are refused then.
@@ -90,12 +93,15 @@ fn may_go(needs: &Needs) -> Option<u64> {
 
 /// Keeps the log short until the agreement ends.
 pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) {
-    let mut looks = interval(PERIOD);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut progress = inner.published.progress.subscribe();
     let mut pace = Pace::default();
     let mut alarm = limits::Alarm::default();
     loop {
-        looks.tick().await;
+        tokio::select! {
+            biased;
+            Ok(()) = progress.changed() => clock::tick(PERIOD).await,
+            () = clock::tick(PERIOD_AT_REST) => {}
+        }
         alarm.look(inner.published.view().bytes(), inner.config.state_limit_bytes);
         let status = inner.status();
         if pace.wants_snapshot(&inner.config, &status, &log, &snapshots)

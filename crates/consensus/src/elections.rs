@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     config::Config,
     node::Inner,
+    pacemaker::{Beat, Pacemaker},
     pulse::{CALL_PERIOD, WORD_LASTS},
     runtime::ThreadRng,
     types::TypeConfig,
@@ -60,6 +61,8 @@ struct Clock {
     since: Instant,
     /// When it pulsed and called as a leader, to hear whether its pulses arrive.
     called: Option<Instant>,
+    /// While it leads and they do.
+    pacemaker: Option<Pacemaker>,
     /// It does not campaign again before.
     next: Option<Instant>,
     /// How long it waits beyond a lease where nobody was elected.
@@ -74,6 +77,7 @@ impl Clock {
             others: Vec::new(),
             since: Instant::now(),
             called: None,
+            pacemaker: None,
             next: None,
             draw: draw(&inner.config),
             inner,
@@ -82,6 +86,7 @@ impl Clock {
 
     fn see(&mut self, now: &RaftServerMetrics<TypeConfig>) {
         (self.state, self.term) = (now.state, now.vote.leader_id.term);
+        self.pacemaker = None;
         let voters = now.membership_config.membership().voter_ids();
         self.others = voters.filter(|id| *id != self.inner.id).collect();
     }
@@ -90,20 +95,31 @@ impl Clock {
     async fn lead(&mut self) -> Result<Duration, Ended> {
         let (inner, term, period) = (&self.inner, self.term, self.inner.config.heartbeat);
         if inner.pulses.has_resigned(term) || is_silent(inner.contact.age(&inner.raft), &inner.config) {
+            self.pacemaker = None;
             return Ok(period);
         }
-        let is_due = self.called.is_none_or(|at| at.elapsed() >= CALL_PERIOD);
-        let are_heard = self.others.iter().all(|id| inner.pulses.arrive_at(*id));
-        if are_heard || is_due {
+        // It wakes a little earlier or later each time.
+        let is_due = self.called.is_none_or(|at| at.elapsed() + period / 2 >= CALL_PERIOD);
+        let heard_until = inner.pulses.arrive_until(&self.others);
+        if is_due && heard_until.is_none() {
             self.others.iter().for_each(|id| _ = inner.dial.pulse(*id, Protocol::Raft, term));
         }
         if is_due {
             self.called = Some(Instant::now());
         }
-        if !are_heard || is_due {
+        if is_due || heard_until.is_none() {
             inner.raft.trigger().heartbeat().await?;
         }
-        Ok(period)
+        self.pulse_until(heard_until);
+        Ok(heard_until.map_or(period, |until| clock::until_tick(CALL_PERIOD / 2).min(until - Instant::now())))
+    }
+
+    fn pulse_until(&mut self, until: Option<Instant>) {
+        let beat = until.map(|until| Beat { term: self.term, to: self.others.clone(), until });
+        match (beat.filter(|beat| !beat.to.is_empty()), &self.pacemaker) {
+            (Some(beat), Some(pacemaker)) => pacemaker.set(beat),
+            (beat, _) => self.pacemaker = beat.map(|beat| Pacemaker::start(&self.inner, beat)),
+        }
     }
 
     /// Campaigns where no leader is heard; tells after how long to look again.

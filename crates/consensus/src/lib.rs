@@ -20,6 +20,7 @@ mod machine;
 mod media;
 mod membership;
 mod node;
+mod pacemaker;
 mod peers;
 mod propose;
 mod pulse;

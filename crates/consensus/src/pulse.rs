@@ -45,9 +45,11 @@ impl Pulses {
         self.arrived.lock().insert(at, Instant::now());
     }
 
-    /// Whether they do, as far as is known.
-    pub(crate) fn arrive_at(&self, id: NodeId) -> bool {
-        self.arrived.lock().get(&id).is_some_and(|at| at.elapsed() < WORD_LASTS)
+    /// Until when they are known to at all of these, if they are now.
+    pub(crate) fn arrive_until(&self, followers: &[NodeId]) -> Option<Instant> {
+        let (arrived, now) = (self.arrived.lock(), Instant::now());
+        let oldest = followers.iter().try_fold(now, |oldest, id| Some(oldest.min(*arrived.get(id)?)))?;
+        Some(oldest + WORD_LASTS).filter(|until| *until > now)
     }
 
     /// Another is to lead after this term: openraft takes no proposals any more, so nobody is to wait for this node.

@@ -85,6 +85,7 @@ fn short() -> Result<Runtime> {
 
 /// For a process that goes on; its threads have this name, and without a number there is one a core.
 fn long(name: &str, threads: Option<usize>) -> Result<Arc<Runtime>> {
+    clock::lay_grid();
     let mut builder = Builder::new_multi_thread();
     if let Some(threads) = threads {
         builder.worker_threads(threads);

@@ -42,6 +42,11 @@ impl Heard {
         self.all.lock().get(&node).copied()
     }
 
+    /// Whether its signs of life come.
+    pub(super) fn pulses(&self, node: NodeId) -> bool {
+        self.pulses.lock().get(&node).is_some_and(|at| at.elapsed() < SILENT)
+    }
+
     /// Whether its signs of life have ended.
     pub(super) fn has_fallen_silent(&self, node: NodeId) -> bool {
         self.pulses.lock().get(&node).is_some_and(|at| (SILENT..FORGOTTEN).contains(&at.elapsed()))

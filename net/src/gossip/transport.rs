@@ -58,11 +58,15 @@ pub(super) fn node_at(address: SocketAddr) -> Option<NodeId> {
     (address_of(node) == address).then_some(node)
 }
 
+/// Whether a member counts as alive and shows it by itself. With such a one every second round is enough.
+type IsNear = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
+
 /// Carries chitchat's messages over [`Dial`]; opened once.
 pub(super) struct Messages {
     dial: Arc<dyn Dial>,
     own: NodeId,
     interval: Duration,
+    is_near: IsNear,
     inbox: Mutex<Option<mpsc::Receiver<(NodeId, Bytes)>>>,
 }
 
@@ -72,9 +76,10 @@ impl Messages {
         dial: Arc<dyn Dial>,
         own: NodeId,
         interval: Duration,
+        is_near: IsNear,
         inbox: mpsc::Receiver<(NodeId, Bytes)>,
     ) -> Self {
-        Self { dial, own, interval, inbox: Mutex::new(Some(inbox)) }
+        Self { dial, own, interval, is_near, inbox: Mutex::new(Some(inbox)) }
     }
 }
 
@@ -94,6 +99,9 @@ impl Transport for Messages {
             outbound: Outbound::new(self.dial.clone()),
             inbox,
             begun: Begun { interval: self.interval, by: HashMap::new() },
+            called: Begun { interval: self.interval * 3 / 2, by: HashMap::new() },
+            caller: Begun { interval: self.interval * 5 / 2, by: HashMap::new() },
+            is_near: self.is_near.clone(),
             codec,
             tap,
             tap_address,
@@ -108,6 +116,10 @@ struct MemberSocket {
     outbound: Outbound,
     inbox: mpsc::Receiver<(NodeId, Bytes)>,
     begun: Begun,
+    /// With whom this node began one in the last round, and who did in the last two.
+    called: Begun,
+    caller: Begun,
+    is_near: IsNear,
     /// Chitchat's end of the loop.
     codec: Codec,
     /// Our end, connected to it: nobody else is heard.
@@ -137,6 +149,18 @@ impl Begun {
     }
 }
 
+impl MemberSocket {
+    /// Whether this node begins an exchange with a member now.
+    fn take_turn(&mut self, node: NodeId, now: Instant) -> bool {
+        let rests = (self.is_near)(node) && (self.called.lately(node, now) || self.caller.lately(node, now));
+        let is_due = !rests && !self.begun.lately(node, now);
+        if is_due {
+            self.called.note(node, now);
+        }
+        is_due
+    }
+}
+
 /// What came out of the loop: there at once as a rule, so that nobody has to be woken for it.
 async fn receive(tap: &UdpSocket, buffer: &mut [u8]) -> io::Result<usize> {
     loop {
@@ -157,7 +181,7 @@ impl Socket for MemberSocket {
 
     async fn send(&mut self, to: SocketAddr, envelope: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
         let begins = matches!(envelope.message, ChitchatMessage::Syn { .. });
-        if begins && node_at(to).is_some_and(|node| self.begun.lately(node, Instant::now())) {
+        if begins && node_at(to).is_some_and(|node| !self.take_turn(node, Instant::now())) {
             return Ok(SendOutcome { num_bytes_sent: 0 });
         }
         let outcome = self.codec.send(self.tap_address, envelope).await?;
@@ -182,6 +206,7 @@ impl Socket for MemberSocket {
                             self.within = None;
                             if matches!(outcome.envelope.message, ChitchatMessage::Syn { .. }) {
                                 self.begun.note(node, Instant::now());
+                                self.caller.note(node, Instant::now());
                             }
                             return Ok(RecvOutcome { from_addr: address_of(node), ..outcome });
                         }

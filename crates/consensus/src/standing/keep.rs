@@ -70,7 +70,7 @@ pub(crate) async fn keep(inner: Arc<Inner>, found: Standing, disk: Standing) {
         for _ in 0..PERIODS_A_NOTE {
             keeper.tell().await;
             keeper.forgive().await;
-            sleep(PERIOD).await;
+            clock::tick(PERIOD).await;
         }
         keeper.write().await;
     }

@@ -52,7 +52,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("wal", &[]),
     ("base2histogram", &[]),
     ("membership", &["store"]),
-    ("net", &["membership"]),
+    ("net", &["clock", "membership"]),
     ("auth", &["api"]),
     ("clock", &[]),
     ("heap", &[]),
@@ -69,7 +69,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("promql", &["api"]),
     ("state-metrics", &["api"]),
     ("dns", &["api"]),
-    ("consensus", &["store", "wal", "net", "membership"]),
+    ("consensus", &["clock", "store", "wal", "net", "membership"]),
     (
         "apiserver",
         &[

@@ -1,0 +1,62 @@
+//! Sends a leader's signs of life, for as long as it is told to. Main type: [`Pacemaker`].
+//!
+//! It has a thread that does nothing else: a leader whose runtime is busy for a moment is not replaced, and one at rest does not wake its runtime
+//! ten times a second.
+
+use std::{sync::Arc, thread};
+
+use net::{NodeId, Protocol};
+use tokio::{sync::watch, time::Instant};
+
+use crate::node::Inner;
+
+/// What is to be sent.
+#[derive(Debug)]
+pub(crate) struct Beat {
+    pub(crate) term: u64,
+    pub(crate) to: Vec<NodeId>,
+    /// A leader that hangs falls silent then.
+    pub(crate) until: Instant,
+}
+
+/// Ends when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Pacemaker(watch::Sender<Beat>);
+
+impl Pacemaker {
+    /// In a simulation, and where no thread is to be had, it is a task.
+    pub(crate) fn start(inner: &Arc<Inner>, beat: Beat) -> Self {
+        let ((told, beat), period, inner_weak) = (watch::channel(beat), inner.config.heartbeat, Arc::downgrade(inner));
+        let send = move || {
+            let inner = inner_weak.upgrade().filter(|_| beat.has_changed().is_ok());
+            inner.map(|inner| beat.borrow().send(&inner)).is_some()
+        };
+        let in_thread = send.clone();
+        let run = move || {
+            while in_thread() {
+                thread::sleep(clock::until_tick(period));
+            }
+        };
+        if !inner.blocks || thread::Builder::new().name("pacemaker".into()).spawn(run).is_err() {
+            tokio::spawn(async move {
+                while send() {
+                    clock::tick(period).await;
+                }
+            });
+        }
+        Self(told)
+    }
+
+    /// Sends this from now on.
+    pub(crate) fn set(&self, beat: Beat) {
+        self.0.send_replace(beat);
+    }
+}
+
+impl Beat {
+    fn send(&self, inner: &Inner) {
+        if Instant::now() < self.until && !inner.pulses.has_resigned(self.term) {
+            self.to.iter().for_each(|id| _ = inner.dial.pulse(*id, Protocol::Raft, self.term));
+        }
+    }
+}
