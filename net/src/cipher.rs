@@ -33,7 +33,7 @@ pub(crate) enum Kind {
     Probe = 6,
     /// The answer: how many came, in 2 bytes.
     Heard = 7,
-    /// A member's sign of life, at the control port: 8 bytes.
+    /// A member's sign of life: 8 bytes at the control port, none at the pods'.
     Pulse = 8,
 }
 

@@ -1,7 +1,7 @@
 //! The encrypted network between nodes' pods: packets enter a TUN device and leave sealed to the node that has their
 //! destination. Main type: [`Overlay`].
 //!
-//! Each two nodes keep a QUIC connection, which proves who they are and that they live. Packets are sealed with keys of it and travel beside it,
+//! Each two nodes keep a QUIC connection, which proves who they are. Packets are sealed with keys of it and travel beside it,
 //! from the same port; to a node of an older release they go as its datagrams (RFC 9221). Lost ones stay lost, as on any network. All
 //! this has an endpoint and threads of its own, so that a flood of pods' packets delays no heartbeat. Services and policies are not made here.
 
@@ -12,6 +12,7 @@ mod engine;
 pub(crate) mod fuzz;
 mod join;
 mod lane;
+mod liveness;
 mod offload;
 mod outbox;
 mod packet;
@@ -107,7 +108,7 @@ pub struct OverlayPeer {
 pub enum PathState {
     /// Not known yet: since this node started, nobody has answered or had the time to.
     Unknown,
-    /// It was heard within the last 3 s.
+    /// It was heard within the last 2 s.
     Alive,
     /// It was not.
     Dead,
@@ -166,6 +167,8 @@ pub struct Counters {
     pub unsealed: AtomicU64,
     /// Received and dropped: they came before, or far too late.
     pub replayed: AtomicU64,
+    /// Of the unsealed ones, those that named a known key.
+    pub forged: AtomicU64,
 }
 
 impl Counters {

@@ -273,7 +273,7 @@ fn tunnel(facts: &Facts, from: &Pod, to: &Pod) -> Option<Step> {
     let path = far.filter(|_| is_ours).and_then(|far| facts.paths.get(&far));
     Some(match path {
         Some(true) => Step::new(&at, true, "up"),
-        Some(false) => Step::new(&at, false, "down: no packet came for 3 s"),
+        Some(false) => Step::new(&at, false, "down: no packet came for 2 s"),
         None => Step::new(&at, true, format!("taken for up: only {} and {} know", here.name, there.name)),
     })
 }

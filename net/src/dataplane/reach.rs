@@ -1,5 +1,5 @@
 //! Which nodes' endpoints are withdrawn here, given which paths are dead: damped, and frozen while this node itself
-//! looks cut off. Pure. Main type: [`Reach`]. The overlay calls a path dead after 3 s of silence.
+//! looks cut off. Pure. Main type: [`Reach`]. The overlay calls a path dead within 2 s of silence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

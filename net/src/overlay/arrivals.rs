@@ -17,7 +17,8 @@ use super::{
     join::Piece,
     packet::ends,
     peers::Slot,
-    sealed::{Opener, Unopened, way},
+    port::Way,
+    sealed::{Opener, Unopened},
 };
 use crate::cipher::{HEADER, Header, Kind, OVERHEAD, is_quic};
 
@@ -33,7 +34,7 @@ const LONG: usize = 16 << 10;
 /// Calls before those who wait for this thread have their turn.
 const TURN: usize = 16;
 
-/// So many joined datagrams in a row of which nothing could be opened: the kernel joins them wrongly.
+/// So many joined datagrams in a row of which nothing could be opened although their key is known: the kernel joins them wrongly.
 const JOINED_BADLY: u32 = 64;
 
 /// Packets of a peer on their way to the kernel.
@@ -94,49 +95,50 @@ impl Engine {
         // What was known may have ended since.
         (inbox.opener, inbox.admitted) = (None, None);
         inbox.pieces.clear();
-        let (mut unopened, count) = (0, buffer.len().div_ceil(step));
+        let (way, count) = (Way { to: meta.addr, from: meta.dst_ip }, buffer.len().div_ceil(step));
+        let mut forged = 0;
         for (place, datagram) in buffer.chunks_mut(step).enumerate() {
             if is_quic(datagram) {
                 self.port.leave_to_quic(datagram, RecvMeta { len: datagram.len(), stride: datagram.len(), ..*meta });
                 continue;
             }
-            match self.unseal(inbox, datagram) {
+            match self.unseal(inbox, datagram, way) {
                 Ok(piece) => inbox.pieces.extend(piece.map(|piece| Piece { at: piece.at + place * step, ..piece })),
                 Err(Unopened::Replayed) => Counters::add(&self.counters.replayed, 1),
-                Err(Unopened::Forged) => {
+                Err(why) => {
                     Counters::add(&self.counters.unsealed, 1);
-                    unopened += 1;
+                    forged += usize::from(why == Unopened::Forged);
                 }
             }
         }
         self.deliver(buffer, &inbox.pieces);
-        self.note_joined(inbox, count, unopened);
+        Counters::add(&self.counters.forged, forged);
+        if count > 1 {
+            self.note_joined(inbox, forged > 0 && inbox.opener.is_none());
+        }
     }
 
     /// Where the kernel joins datagrams wrongly, it is told to leave that.
-    fn note_joined(&self, inbox: &mut Inbox, count: usize, unopened: usize) {
-        if count < 2 {
-            return;
-        }
-        inbox.joined_badly = if unopened == count { inbox.joined_badly + 1 } else { 0 };
+    fn note_joined(&self, inbox: &mut Inbox, is_bad: bool) {
+        inbox.joined_badly = if is_bad { inbox.joined_badly + 1 } else { 0 };
         if inbox.joined_badly == JOINED_BADLY {
             self.port.receive_apart();
         }
     }
 
     /// Opens a datagram; a packet that is admitted is where it lay.
-    fn unseal(&self, inbox: &mut Inbox, datagram: &mut [u8]) -> Result<Option<Piece>, Unopened> {
-        let header = Header::read(datagram).ok_or(Unopened::Forged)?;
-        let opener = match &inbox.opener {
-            Some((id, opener)) if *id == header.id => opener.clone(),
-            _ => {
-                let opener = self.openers.get(header.id).ok_or(Unopened::Forged)?;
+    fn unseal(&self, inbox: &mut Inbox, datagram: &mut [u8], way: Way) -> Result<Option<Piece>, Unopened> {
+        let header = Header::read(datagram).ok_or(Unopened::Strange)?;
+        let (opener, length) = match &mut inbox.opener {
+            Some((id, opener)) if *id == header.id => (&*opener, opener.open(header, datagram)?),
+            other => {
+                let opener = self.openers.get(header.id).ok_or(Unopened::Strange)?;
+                let length = opener.open(header, datagram)?;
+                opener.hear(header, way);
                 inbox.admitted = None;
-                inbox.opener = Some((header.id, opener.clone()));
-                opener
+                (&other.insert((header.id, opener)).1, length)
             }
         };
-        let length = opener.open(header, datagram)?;
         let packet = &datagram[HEADER..HEADER + length];
         match header.kind {
             Kind::Packet | Kind::Partial => {
@@ -144,7 +146,7 @@ impl Engine {
                 let is_good = self.admits(&opener.slot, packet, &mut inbox.admitted);
                 return Ok(is_good.then_some(Piece { at: HEADER, length, is_partial }));
             }
-            Kind::Probe => self.tell_heard(&opener, length),
+            Kind::Probe => self.tell_heard(opener, length),
             Kind::Heard => {
                 let heard = packet.first_chunk().map_or(0, |bytes| u16::from_be_bytes(*bytes));
                 let tunnel = opener.tunnel.upgrade();
@@ -152,7 +154,6 @@ impl Engine {
                     sealed.probe(|probe| probe.heard(heard.into()));
                 }
             }
-            // Those belong to the control port.
             Kind::Pulse => {}
         }
         Ok(None)
@@ -165,7 +166,7 @@ impl Engine {
         let mut answer = [0; OVERHEAD + 2];
         answer[HEADER..HEADER + 2].copy_from_slice(&(length as u16).to_be_bytes());
         sealed.seal(Kind::Heard, &mut answer);
-        self.port.post(way(tunnel.connection()), &answer);
+        self.port.post(sealed.way(), &answer);
     }
 
     /// A peer speaks for its own ranges only, and only to ours. `admitted` are ends that were found good.

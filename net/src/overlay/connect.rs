@@ -23,10 +23,10 @@ use crate::{
     tls::{self, Expect},
 };
 
-/// Silence after which a path is dead.
-const DEAD_AFTER: Duration = Duration::from_secs(3);
+/// How long a path may be without a tunnel before it is dead: at the start, and after the peer ended one, as it does to start anew.
+const FOUND_WITHIN: Duration = Duration::from_secs(3);
 
-/// Silence after which a path is dead whose peer said goodbye for good. One that only starts anew is back by then.
+/// The same where the peer said goodbye for good.
 const BACK_WITHIN: Duration = Duration::from_millis(500);
 
 /// The node with the higher id lets the other dial first, so that two connections are seldom made.
@@ -189,21 +189,31 @@ impl Engine {
 
     /// Keeps the way to one peer, for as long as it is one.
     pub(super) async fn keep(self: Arc<Self>, slot: Arc<Slot>) {
-        let mut silent_since = Instant::now();
+        let mut patience = FOUND_WITHIN;
         loop {
-            self.seek(&slot, silent_since + DEAD_AFTER).await;
+            self.seek(&slot, Instant::now() + patience).await;
             self.directory.tell(slot.id, PathState::Alive);
             while let Some(tunnel) = slot.standing() {
-                let reason = tunnel.closed().await;
-                self.note(tunnel.address(), &GreetingError::Closed(reason.clone()));
-                let silent_for = match reason {
-                    ConnectionError::TimedOut => DEAD_AFTER,
-                    _ if has_left(&reason) => DEAD_AFTER - BACK_WITHIN,
-                    _ => Duration::ZERO,
-                };
-                silent_since = Instant::now() - silent_for;
-                debug!(peer = %slot.id, %reason, "tunnel down");
+                patience = self.outlast(&slot, &tunnel).await;
             }
+        }
+    }
+
+    /// Waits for a tunnel's end; tells how long the next one may take.
+    async fn outlast(&self, slot: &Slot, tunnel: &Tunnel) -> Duration {
+        let reason = tokio::select! {
+            reason = tunnel.closed() => reason,
+            () = self.until_silent(slot) => {
+                tunnel.close(code::SILENT, "not heard");
+                ConnectionError::TimedOut
+            }
+        };
+        debug!(peer = %slot.id, %reason, "tunnel down");
+        self.note(tunnel.address(), &GreetingError::Closed(reason.clone()));
+        match reason {
+            ConnectionError::TimedOut => Duration::ZERO,
+            _ if has_left(&reason) => BACK_WITHIN,
+            _ => FOUND_WITHIN,
         }
     }
 

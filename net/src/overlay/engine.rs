@@ -123,6 +123,9 @@ impl Engine {
     pub(super) async fn downlink(self: Arc<Self>, slot: Arc<Slot>, tunnel: Arc<Tunnel>) {
         let (mut batch, mut buffer, mut pieces) = (Vec::with_capacity(BATCH), Vec::new(), Vec::new());
         while tunnel.receive(&mut batch).await.is_ok() {
+            slot.hear();
+            // The peer asked whether this node lives.
+            batch.retain(|packet| !packet.is_empty());
             let mut admitted = None;
             for packet in batch.drain(..).filter(|packet| self.admits(&slot, packet, &mut admitted)) {
                 pieces.push(Piece { at: buffer.len(), length: packet.len(), is_partial: false });

@@ -7,6 +7,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::Arc,
+    time::{Duration, Instant},
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -43,6 +44,8 @@ pub(super) struct Slot {
     origin: Mutex<Option<Origin>>,
     /// Counts the tunnels, so that those who wait for one wake.
     pub(super) adopted: watch::Sender<u64>,
+    /// When something came last that only the peer can have sent.
+    heard: Mutex<Instant>,
 }
 
 impl Slot {
@@ -53,7 +56,18 @@ impl Slot {
             tunnel: ArcSwapOption::empty(),
             origin: Mutex::new(None),
             adopted: watch::Sender::new(0),
+            heard: Mutex::new(Instant::now()),
         })
+    }
+
+    /// The peer has just shown that it lives.
+    pub(super) fn hear(&self) {
+        *self.heard.lock() = Instant::now();
+    }
+
+    /// How long ago it did.
+    pub(super) fn silence(&self) -> Duration {
+        self.heard.lock().elapsed()
     }
 
     /// The tunnel, if it stands.
@@ -63,6 +77,7 @@ impl Slot {
 
     /// Takes a new tunnel into use, unless the present one is preferred. Gives back the one that is not in use, if any.
     pub(super) fn adopt(&self, me: NodeId, origin: Origin, tunnel: Arc<Tunnel>) -> Option<Arc<Tunnel>> {
+        self.hear();
         let mut present = self.origin.lock();
         let old = self.standing();
         if old.is_some() && present.is_some_and(|present| is_kept(me.min(self.id), present, origin)) {

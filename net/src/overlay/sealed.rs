@@ -78,6 +78,9 @@ impl Offer {
 pub(super) struct Sealed {
     key: Key,
     id: u32,
+    way: Mutex<Way>,
+    /// Whether the peer dialed: only then may its address change (RFC 9000 §9).
+    may_move: bool,
     sealed: AtomicU64,
     most: u64,
     /// Told when the connection should be replaced by a fresh one.
@@ -107,6 +110,8 @@ impl Sealed {
         Some(Self {
             key,
             id: offer.id,
+            way: Mutex::new(Way { to: connection.remote_address(), from: connection.local_ip() }),
+            may_move: connection.side().is_server(),
             sealed: AtomicU64::new(0),
             most,
             worn,
@@ -115,6 +120,19 @@ impl Sealed {
             due: AtomicU64::new(0),
             began,
         })
+    }
+
+    /// Where the peer is.
+    pub(super) fn way(&self) -> Way {
+        *self.way.lock()
+    }
+
+    /// The peer's newest packet came this way. QUIC would follow, too, but says next to nothing beside sealed packets, and what it says is
+    /// lost where they fill the way.
+    fn follow(&self, way: Way) {
+        if self.may_move {
+            *self.way.lock() = way;
+        }
     }
 
     /// The longest packet that is sent now, in bytes.
@@ -176,7 +194,9 @@ pub(super) struct Opener {
 /// Why a datagram counts for nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unopened {
-    /// Nobody with the key sealed it, or its key is not known here.
+    /// It names no key that is known here: one of the process before, as a rule.
+    Strange,
+    /// Nobody with the key sealed it.
     Forged,
     /// It came already, or far too late.
     Replayed,
@@ -195,6 +215,15 @@ impl Opener {
             self.tunnel.upgrade().inspect(|tunnel| tunnel.worn().notify_one());
         }
         Ok(length)
+    }
+
+    /// What was just opened came this way: the peer lives, and unless it was overtaken it tells where.
+    pub(super) fn hear(&self, header: Header, way: Way) {
+        self.slot.hear();
+        let tunnel = self.tunnel.upgrade().filter(|_| self.window.lock().top == header.counter);
+        if let Some(sealed) = tunnel.as_deref().and_then(Tunnel::sealed) {
+            sealed.follow(way);
+        }
     }
 }
 
@@ -241,11 +270,6 @@ impl Openers {
     pub(super) fn get(&self, id: u32) -> Option<Arc<Opener>> {
         self.0.load().get(&id).cloned()
     }
-}
-
-/// Where the peer of a connection is, as the connection knows: it follows a peer whose address changes.
-pub(super) fn way(connection: &Connection) -> Way {
-    Way { to: connection.remote_address(), from: connection.local_ip() }
 }
 
 #[cfg(test)]

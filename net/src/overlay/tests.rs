@@ -237,12 +237,12 @@ fn a_source_that_is_not_the_senders_is_dropped() {
 }
 
 #[test]
-fn a_silent_peer_is_dead_within_about_3_s_and_comes_back() {
+fn a_silent_peer_is_dead_within_about_2_s_and_comes_back() {
     let Some([a, b]) = connected([1280, 1280]) else { return };
     b.machine.set_link("up0", false);
     let took = a.await_path(b.id(), PathState::Dead);
     eprintln!("dead after {took:?}");
-    assert!((Duration::from_secs(2)..Duration::from_millis(4500)).contains(&took), "{took:?}");
+    assert!((Duration::from_secs(1)..Duration::from_secs(4)).contains(&took), "{took:?}");
     assert_eq!(b.await_path(a.id(), PathState::Dead).as_secs(), 0, "both see it at about the same time");
     b.machine.set_link("up0", true);
     b.machine.route("up0", "192.0.2.1");

@@ -21,12 +21,12 @@ use crate::{
     transport::{endpoint_config, enlarge},
 };
 
-/// A peer that says nothing for so long is taken for gone. QUIC counts from the first packet that we sent in vain, up to
-/// [`KEEP_ALIVE`] after the last one that came, so that 3 s is what it comes to.
-const IDLE_TIMEOUT: Duration = Duration::from_millis(2500);
+/// Ends connections that nobody watches: [`liveness`](super::liveness) finds a dead peer long before. Of two ends' times the shorter counts; a
+/// release that has a shorter one keeps the connection alive by itself.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Several fit the idle timeout, so that lost packets do not end a connection.
-const KEEP_ALIVE: Duration = Duration::from_millis(800);
+const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
 /// First guess, which times the retransmission of a lost handshake.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
@@ -63,7 +63,7 @@ pub(super) fn config(payload: u16, narrow: bool) -> Arc<TransportConfig> {
         .max_ack_delay(Some(ACKNOWLEDGE_AFTER));
     let mut config = TransportConfig::default();
     config
-        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("2.5 s fit QUIC's 62 bits of milliseconds")))
+        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("60 s fit QUIC's 62 bits of milliseconds")))
         .keep_alive_interval(Some(KEEP_ALIVE))
         .initial_rtt(INITIAL_RTT)
         .max_concurrent_bidi_streams(VarInt::from_u32(0))

@@ -1,4 +1,4 @@
-//! The way to one peer: a QUIC connection that proves both ends and tells whether they live. Packets go [sealed](super::sealed) beside it, or
+//! The way to one peer: a QUIC connection that proves both ends. Packets go [sealed](super::sealed) beside it, or
 //! as its datagrams where the peer knows nothing else. Main type: [`Tunnel`].
 
 use std::{
@@ -59,6 +59,8 @@ pub(super) mod code {
     pub(in crate::overlay) const UNHEARD: VarInt = VarInt::from_u32(3);
     /// The endpoint stops for good: nobody should wait for it.
     pub(in crate::overlay) const LEFT: VarInt = VarInt::from_u32(4);
+    /// The peer was not heard for too long.
+    pub(in crate::overlay) const SILENT: VarInt = VarInt::from_u32(5);
 }
 
 /// What a peer says at first.
@@ -122,6 +124,17 @@ impl Tunnel {
     /// The largest packet that fits, in bytes; 0 where none does.
     pub(super) fn limit(&self) -> usize {
         self.connection.max_datagram_size().unwrap_or(0)
+    }
+
+    /// Sends what is no packet, and a living peer acknowledges.
+    pub(super) fn ask(&self) {
+        // What is not sent is not acknowledged.
+        let _ = self.connection.send_datagram(Bytes::new());
+    }
+
+    /// How often the peer has acknowledged something.
+    pub(super) fn acknowledgements(&self) -> u64 {
+        self.connection.stats().frame_rx.acks
     }
 
     /// Greets the peer. The instance is a random number that a process has for life.

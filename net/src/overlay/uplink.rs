@@ -20,7 +20,7 @@ use super::{
     packet::destination,
     port::is_too_long,
     probe::Question,
-    sealed::{Sealed, way},
+    sealed::Sealed,
     segment::{Segments, Unfit},
     too_big::too_big,
     tunnel::Tunnel,
@@ -141,7 +141,10 @@ impl Engine {
     /// Sends what has gathered, and what the path is to be asked.
     async fn flush(&self, outbox: &mut Outbox) {
         let Some(tunnel) = outbox.tunnel.clone().filter(|_| !outbox.is_empty()) else { return };
-        let (way, (batches, step)) = (way(tunnel.connection()), outbox.take());
+        let (batches, step) = outbox.take();
+        // Its key was used up just now.
+        let Some(sealed) = tunnel.sealed() else { return };
+        let way = sealed.way();
         let mut is_refused = false;
         for batch in batches {
             let sent = self.port.send(way, batch, step).await;
@@ -149,12 +152,11 @@ impl Engine {
             self.count(if sent.is_ok() { count } else { 0 }, count);
             is_refused |= sent.is_err_and(|error| is_too_long(&error));
         }
-        let Some(sealed) = tunnel.sealed() else { return };
         if is_refused {
             sealed.probe(|probe| probe.refused(Instant::now()));
         }
         if let Some(question) = sealed.ask() {
-            self.ask(&tunnel, sealed, question).await;
+            self.ask(sealed, question).await;
         }
     }
 
@@ -163,8 +165,8 @@ impl Engine {
         Counters::add(&self.counters.unsent, of - sent);
     }
 
-    async fn ask(&self, tunnel: &Tunnel, sealed: &Sealed, question: Question) {
-        let way = way(tunnel.connection());
+    async fn ask(&self, sealed: &Sealed, question: Question) {
+        let way = sealed.way();
         let question_of = |length: usize| {
             let mut datagram = vec![0; length + OVERHEAD];
             sealed.seal(Kind::Probe, &mut datagram);

@@ -19,7 +19,7 @@ const CALL_LIMIT: Duration = Duration::from_millis(200);
 /// How long until an address works, on a busy machine.
 const THERE: Duration = Duration::from_secs(30);
 
-/// How long an address may be away: 3 s of silence, and what a busy machine adds.
+/// How long an address may be away: 2 s of silence, and what a busy machine adds.
 const MOVED: Duration = Duration::from_secs(8);
 
 /// How often the node that answers is killed.

@@ -21,7 +21,7 @@ const LIMIT: Duration = Duration::from_secs(10);
 /// How long until a change has reached every node, on a busy machine.
 const TOLD: Duration = Duration::from_secs(20);
 
-/// How long a client asks on after a node was killed: its death is known after 3 s.
+/// How long a client asks on after a node was killed: its death is known after 2 s.
 const ASKED_ON: Duration = Duration::from_secs(8);
 
 const START: &[Row] = &[

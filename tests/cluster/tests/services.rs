@@ -18,7 +18,7 @@ const CALLS: usize = 24;
 /// How long one call may take.
 const CALL_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long until no call fails any more after a node died: 3 s of silence, and what a busy machine adds.
+/// How long until no call fails any more after a node died: 2 s of silence, and what a busy machine adds.
 const WITHDRAWN: Duration = Duration::from_secs(20);
 
 const START: &[Row] = &[

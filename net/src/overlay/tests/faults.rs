@@ -20,7 +20,14 @@ const LATE_BY: usize = 5;
 /// How often a relay looks whether it is to end.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Stands before a node's port, as a translating router does, and carries datagrams badly.
+/// How a relay carries datagrams.
+#[derive(Clone, Copy, PartialEq)]
+enum Carrying {
+    Well,
+    Badly,
+}
+
+/// Stands before a node's port, as a translating router does.
 struct Relay {
     ended: Arc<AtomicBool>,
     /// Whom the node sees.
@@ -35,7 +42,12 @@ fn socket(address: &str) -> UdpSocket {
 }
 
 /// Carries what comes, until it is told to end. `next` sends a datagram on.
-fn carry(ended: &AtomicBool, mut come: impl FnMut(&mut [u8]) -> io::Result<usize>, mut next: impl FnMut(&[u8])) {
+fn carry(
+    ended: &AtomicBool,
+    carrying: Carrying,
+    mut come: impl FnMut(&mut [u8]) -> io::Result<usize>,
+    mut next: impl FnMut(&[u8]),
+) {
     let (mut buffer, mut number, mut late) = (vec![0; 65_535], 0, Vec::new());
     while !ended.load(Ordering::Relaxed) {
         let length = match come(&mut buffer) {
@@ -44,6 +56,10 @@ fn carry(ended: &AtomicBool, mut come: impl FnMut(&mut [u8]) -> io::Result<usize
             // Somebody's port was closed meanwhile.
             Err(_) => continue,
         };
+        if carrying == Carrying::Well {
+            next(&buffer[..length]);
+            continue;
+        }
         number += 1;
         if number % LATE == 0 {
             late = buffer[..length].to_vec();
@@ -61,7 +77,7 @@ fn carry(ended: &AtomicBool, mut come: impl FnMut(&mut [u8]) -> io::Result<usize
 
 impl Relay {
     /// Before the port of this node, at port 7555.
-    fn start(node: &Node) -> Self {
+    fn start(node: &Node, carrying: Carrying) -> Self {
         let (own, port) = (format!("192.0.2.{}", node.number), format!("192.0.2.{}:7444", node.number));
         let (front, back) = node.machine.run(|| (socket(&format!("{own}:7555")), socket(&format!("{own}:0"))));
         let (front, back) = (Arc::new(front), Arc::new(ArcSwap::from_pointee(back)));
@@ -74,12 +90,12 @@ impl Relay {
                 who.store(Arc::new(Some(from)));
                 Ok(length)
             };
-            carry(&end, come, |datagram| drop(behind.load().send_to(datagram, &port)));
+            carry(&end, carrying, come, |datagram| drop(behind.load().send_to(datagram, &port)));
         };
         let (behind, end) = (back.clone(), ended.clone());
         let outward = move || {
             let come = |buffer: &mut [u8]| behind.load_full().recv(buffer);
-            carry(&end, come, |datagram| {
+            carry(&end, carrying, come, |datagram| {
                 if let Some(client) = **client.load() {
                     let _ = front.send_to(datagram, client);
                 }
@@ -101,9 +117,9 @@ impl Drop for Relay {
     }
 }
 
-#[test]
-fn packets_come_through_a_bad_way_and_a_changing_address() {
-    let Some([mut a, mut b]) = pair([1414, 1414]) else { return };
+/// Two nodes that reach each other, the second behind a relay.
+fn behind_relay(carrying: Carrying) -> Option<([Node; 2], Relay)> {
+    let [mut a, mut b] = pair([1414, 1414])?;
     let mut behind = b.as_peer();
     behind.addresses = vec!["192.0.2.2:7555".parse().unwrap()];
     a.peers.send_replace(vec![behind]);
@@ -112,10 +128,16 @@ fn packets_come_through_a_bad_way_and_a_changing_address() {
     hidden.addresses.clear();
     b.peers.send_replace(vec![hidden]);
     b.start();
-    let relay = Relay::start(&b);
+    let relay = Relay::start(&b, carrying);
     a.start();
     a.await_path(b.id(), PathState::Alive);
     b.await_path(a.id(), PathState::Alive);
+    Some(([a, b], relay))
+}
+
+#[test]
+fn packets_come_through_a_bad_way_and_a_changing_address() {
+    let Some(([a, b], relay)) = behind_relay(Carrying::Badly) else { return };
     let paths = [a.overlay().paths(), b.overlay().paths()];
     for turn in 0..3 {
         for (from, to) in [(&a, &b), (&b, &a)] {
@@ -128,6 +150,53 @@ fn packets_come_through_a_bad_way_and_a_changing_address() {
     assert!(count(&b.overlay().counters().replayed) > 0, "what came twice");
     assert_eq!(count(&b.overlay().counters().unsealed), 0);
     assert!(paths.iter().all(|paths| paths.borrow().values().all(|state| *state == PathState::Alive)));
+}
+
+#[test]
+fn an_answer_finds_a_peer_that_has_just_moved() {
+    let Some(([a, b], relay)) = behind_relay(Carrying::Well) else { return };
+    for turn in 0..5 {
+        relay.rebind(&b);
+        // Neither is sent twice.
+        for (from, to) in [(&a, &b), (&b, &a)] {
+            assert_eq!(from.pod.datagram(None, &to.pod, to.addresses()[0], 100), Some(from.addresses()[0]), "{turn}");
+        }
+    }
+}
+
+#[test]
+fn what_is_sealed_for_the_process_before_is_not_held_against_the_kernel() {
+    let Some([a, mut b]) = connected([1414, 1414]) else { return };
+    let _flood = Flood::start(&a, &b);
+    // As when it is killed: nobody hears a goodbye.
+    b.machine.set_link("up0", false);
+    b.lose();
+    b.machine.set_link("up0", true);
+    b.machine.route("up0", "192.0.2.1");
+    b.start();
+    b.await_path(a.id(), PathState::Alive);
+    let counters = b.overlay().counters();
+    eprintln!("{} packets were for the process before", count(&counters.unsealed));
+    assert_eq!(count(&counters.forged), 0);
+}
+
+/// For two seconds, or as many as `FLOOD_SECONDS` says.
+#[test]
+fn a_flood_both_ways_stalls_nothing_and_kills_no_path() {
+    let seconds = std::env::var("FLOOD_SECONDS").map_or(2, |seconds| seconds.parse().expect("FLOOD_SECONDS"));
+    let Some([a, b]) = connected([1414, 1414]) else { return };
+    let mut paths = [a.overlay().paths(), b.overlay().paths()];
+    paths.iter_mut().for_each(Paths::mark_unchanged);
+    let (began, _floods) = (Instant::now(), [Flood::start(&a, &b), Flood::start(&b, &a)]);
+    let ways = [(&a, &b), (&b, &a)].into_iter().cycle().take_while(|_| began.elapsed().as_secs() < seconds);
+    let took = |(from, to): (&Node, &Node)| {
+        let begun = Instant::now();
+        assert_eq!(from.pod.stream(&to.pod, to.addresses()[0], 4 << 20).unwrap(), from.addresses()[0]);
+        begun.elapsed()
+    };
+    let all: Vec<Duration> = ways.map(took).collect();
+    eprintln!("{} transfers of 4 MiB, the slowest in {:?}", all.len(), all.iter().max());
+    assert!(paths.iter().all(|paths| !paths.has_changed().unwrap()), "a path was taken for dead");
 }
 
 /// Datagrams that nobody reads, as many as go, until it is dropped.
