@@ -59,8 +59,8 @@ impl Local {
 
     /// All attempts of a container, the oldest first.
     async fn attempts(&self, place: &Place) -> Result<Vec<Container>, StreamError> {
-        let mut all = self.runtime()?.containers().await.map_err(failed)?;
-        all.retain(|container| container.pod.uid == place.uid && container.name == place.container);
+        let mut all = self.runtime()?.containers_of_pod(&place.uid).await.map_err(failed)?;
+        all.retain(|container| container.name == place.container);
         all.sort_by_key(|container| container.attempt);
         Ok(all)
     }
@@ -139,9 +139,8 @@ impl Local {
             let node = node.ok_or_else(|| StreamError::Unreachable("the node runs no pods (--no-pods)".to_owned()))?;
             return node.open(port).await.map_err(|error| StreamError::Failed(error.to_string()));
         }
-        let all = self.runtime()?.containers().await.map_err(failed)?;
-        let of_pod = all.into_iter().filter(|container| container.pod.uid == place.uid);
-        let pid = of_pod.filter_map(|container| match container.state {
+        let all = self.runtime()?.containers_of_pod(&place.uid).await.map_err(failed)?;
+        let pid = all.into_iter().filter_map(|container| match container.state {
             ContainerState::Running { pid, .. } => Some(pid),
             _ => None,
         });

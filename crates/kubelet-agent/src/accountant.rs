@@ -90,7 +90,10 @@ impl Accountant {
         let machine = self.kubelet.machine().await;
         let at = clock::now();
         let mut running: BTreeMap<Uid, Vec<(runtime::Container, u32, Timestamp)>> = BTreeMap::new();
-        for container in self.kubelet.runtime.containers().await? {
+        if !self.kubelet.cache.is_known() {
+            super::feed::list(&self.kubelet, super::cache::Scope::All).await?;
+        }
+        for container in self.kubelet.cache.containers() {
             if let ContainerState::Running { pid, started_at } = container.state {
                 running.entry(container.pod.uid.clone()).or_default().push((container, pid, started_at));
             }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use api::meta;
 use futures::StreamExt;
 use kubelet::resources;
-use runtime::ContainerEvent;
+use runtime::{ContainerEvent, ContainerId, RuntimeError};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::{debug, info, warn};
 
+use super::cache::Scope;
 use super::context::KubeletContext;
 use super::network::told;
 use super::{Uid, convert, devices, host_facts};
@@ -97,7 +98,7 @@ async fn follow_runtime(kubelet: &KubeletContext) {
     loop {
         // Subscribed first, so that no change falls between the listing and the first of the news.
         let events = kubelet.runtime.events().await;
-        let listed = list(kubelet).await;
+        let listed = list(kubelet, Scope::All).await.is_ok();
         match (events, listed) {
             (Ok(mut events), true) => {
                 if std::mem::take(&mut was_down) {
@@ -105,8 +106,8 @@ async fn follow_runtime(kubelet: &KubeletContext) {
                     wake_all(kubelet);
                 }
                 while let Some(first) = events.next().await {
-                    gather(&mut events, first).await;
-                    if !list(kubelet).await {
+                    let ids = gather(&mut events, first).await;
+                    if list(kubelet, Scope::Containers(&ids)).await.is_err() {
                         break;
                     }
                 }
@@ -126,21 +127,22 @@ async fn follow_runtime(kubelet: &KubeletContext) {
 }
 
 /// Takes the news that come with the first.
-async fn gather(events: &mut runtime::Events, _first: ContainerEvent) {
-    let end = Instant::now() + GATHER;
-    while let Ok(Some(_)) = tokio::time::timeout_at(end, events.next()).await {}
+async fn gather(events: &mut runtime::Events, first: ContainerEvent) -> Vec<ContainerId> {
+    let (end, mut ids) = (Instant::now() + GATHER, vec![first.container]);
+    while let Ok(Some(next)) = tokio::time::timeout_at(end, events.next()).await {
+        ids.push(next.container);
+    }
     sleep_until(end).await;
+    ids
 }
 
-/// Lists, and wakes the pods that changed. Tells whether the runtime answered.
-async fn list(kubelet: &KubeletContext) -> bool {
-    match kubelet.cache.refresh().await {
-        Ok(changed) => {
-            changed.iter().for_each(|uid| kubelet.wake(uid));
-            true
-        }
-        Err(_) => false,
-    }
+/// Lists, and wakes the pods that changed: the next listing will find no news of them.
+///
+/// # Errors
+/// Where the runtime does not answer.
+pub async fn list(kubelet: &KubeletContext, scope: Scope<'_>) -> Result<(), RuntimeError> {
+    kubelet.cache.refresh(scope).await?.iter().for_each(|uid| kubelet.wake(uid));
+    Ok(())
 }
 
 async fn follow_network(kubelet: &KubeletContext) {
@@ -183,7 +185,8 @@ async fn resync(kubelet: &KubeletContext) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        list(kubelet).await;
+        // The cache tells of a runtime that is silent.
+        let _ = list(kubelet, Scope::All).await;
         wake_all(kubelet);
         if let Some(gone) = super::cleanup::logs(kubelet) {
             super::kept_logs::put_away(kubelet, gone).await;

@@ -9,6 +9,7 @@ use kubelet::step::{Lane, Outcome, Step};
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 
+use super::cache::Scope;
 use super::context::KubeletContext;
 use super::steps::Steps;
 use super::worker::{PodWorker, Running};
@@ -85,7 +86,9 @@ async fn carry_out(worker: &Arc<PodWorker>, kubelet: &Arc<KubeletContext>, lane:
     }
     if changes_runtime {
         // The next plan must see what these steps did. Where the runtime does not answer, none is made until it does.
-        let _ = kubelet.cache.refresh().await;
+        let mut changed = kubelet.cache.refresh(Scope::Pod(&worker.uid)).await.unwrap_or_default();
+        brought_news |= changed.remove(&worker.uid);
+        changed.iter().for_each(|other| kubelet.wake(other));
     }
     brought_news
 }

@@ -156,7 +156,7 @@ impl<'a> Steps<'a> {
                 let labels = label.iter().cloned().collect();
                 runtime.update(&self.id(target)?, &convert::resources(resources), &labels).await?;
                 // No news tells of it.
-                self.kubelet.cache.refresh().await?;
+                super::feed::list(self.kubelet, super::cache::Scope::Pod(&self.worker.uid)).await?;
             }
             Step::BoundPod { group, resources } => runtime.bound(group, &convert::resources(resources)).await?,
             Step::RemoveContainer { target, log } => {

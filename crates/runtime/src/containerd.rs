@@ -211,9 +211,11 @@ impl Containerd {
         }
     }
 
-    /// All records of a kind.
-    async fn records(&self, kind: &str) -> Result<Vec<Record>, RuntimeError> {
-        let filters = vec![format!("labels.\"{}\"=={kind}", labels::KIND)];
+    /// All records of a kind, or those with one more label.
+    async fn records(&self, kind: &str, label: Option<(&str, &str)>) -> Result<Vec<Record>, RuntimeError> {
+        let wanted = [(labels::KIND, kind)].into_iter().chain(label);
+        let wanted: Vec<_> = wanted.map(|(key, value)| format!("labels.{}=={}", quoted(key), quoted(value))).collect();
+        let filters = vec![wanted.join(",")];
         // One by one: all of them in one message may be more than gRPC lets through.
         let request = self.request(ListContainersRequest { filters });
         let mut client = ContainersClient::new(self.channel());
@@ -308,7 +310,11 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn sandboxes(&self) -> Result<Vec<Sandbox>, RuntimeError> {
-        self.list_sandboxes().await
+        self.list_sandboxes(None).await
+    }
+
+    async fn sandboxes_of_pod(&self, uid: &str) -> Result<Vec<Sandbox>, RuntimeError> {
+        self.list_sandboxes(Some(uid)).await
     }
 
     async fn create(&self, spec: &ContainerSpec) -> Result<ContainerId, RuntimeError> {
@@ -368,7 +374,11 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn containers(&self) -> Result<Vec<Container>, RuntimeError> {
-        self.list_containers().await
+        self.list_containers(None).await
+    }
+
+    async fn containers_of_pod(&self, uid: &str) -> Result<Vec<Container>, RuntimeError> {
+        self.list_containers(Some(uid)).await
     }
 
     async fn written(&self, id: &ContainerId) -> Result<Option<PathBuf>, RuntimeError> {
@@ -406,6 +416,15 @@ impl ContainerRuntime for Containerd {
         });
         Ok(news.boxed())
     }
+}
+
+/// A text in a filter of containerd, which reads it as Go does.
+fn quoted(text: &str) -> String {
+    let escaped = |one: char| match one {
+        '"' | '\\' | ..' ' => format!("\\x{:02x}", u32::from(one)),
+        _ => one.to_string(),
+    };
+    format!("\"{}\"", text.chars().map(escaped).collect::<String>())
 }
 
 /// What is wrong in the end, without the layers that passed it on: their texts repeat it.

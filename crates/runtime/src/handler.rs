@@ -98,6 +98,9 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
     /// All sandboxes.
     async fn sandboxes(&self) -> Result<Vec<Sandbox>, RuntimeError>;
 
+    /// Those of one pod. What this costs does not grow with the others.
+    async fn sandboxes_of_pod(&self, uid: &str) -> Result<Vec<Sandbox>, RuntimeError>;
+
     /// Makes a container, with its root filesystem, in a sandbox.
     async fn create(&self, spec: &ContainerSpec) -> Result<ContainerId, RuntimeError>;
 
@@ -158,6 +161,9 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
 
     /// All containers.
     async fn containers(&self) -> Result<Vec<Container>, RuntimeError>;
+
+    /// Those of one pod. What this costs does not grow with the others.
+    async fn containers_of_pod(&self, uid: &str) -> Result<Vec<Container>, RuntimeError>;
 
     /// The folder of the host that holds what a container wrote to its root filesystem; `None` where there is none, or no such
     /// container. Containers change it at any time.

@@ -49,12 +49,12 @@ const EXIT_CODE: &str = "mesh.exit-code";
 const OOM_KILLED: &str = "mesh.oom-killed";
 const MESSAGE: &str = "mesh.message";
 
-const UID: &str = "io.kubernetes.pod.uid";
+pub(crate) const UID: &str = "io.kubernetes.pod.uid";
 const NAMESPACE: &str = "io.kubernetes.pod.namespace";
 const POD: &str = "io.kubernetes.pod.name";
 const NAME: &str = "io.kubernetes.container.name";
 const ATTEMPT: &str = "mesh.attempt";
-const SANDBOX_ID: &str = "mesh.sandbox";
+pub(crate) const SANDBOX_ID: &str = "mesh.sandbox";
 /// Before the caller's own.
 const CALLER: &str = "user/";
 

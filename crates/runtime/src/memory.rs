@@ -1,6 +1,7 @@
 //! The twin of a container runtime: keeps the same promises, runs nothing. For tests of those above. Main type:
 //! [`MemoryRuntime`]. What a container does is a [`Program`], found by its command; time passes by tokio's clock.
 
+mod program;
 mod published;
 
 use std::{
@@ -19,11 +20,12 @@ use tokio::{
     time::timeout,
 };
 
-use self::published::Published;
+pub use self::program::Program;
+use self::{program::run, published::Published};
 use crate::{
     Container, ContainerEvent, ContainerId, ContainerRuntime, ContainerSpec, ContainerState, Credentials, Events, Exec,
-    ExecControl, ExecSpec, Exit, Image, ImageConfig, ImageSource, Part, PullError, Resources, RuntimeError, Sandbox,
-    SandboxId, SandboxSpec, TerminalSize, Version, oci,
+    ExecSpec, Exit, Image, ImageConfig, ImageSource, Part, PullError, Resources, RuntimeError, Sandbox, SandboxId,
+    SandboxSpec, Version, oci,
 };
 
 /// News that wait for a reader; one that lags loses the oldest, as it may.
@@ -35,25 +37,6 @@ const FIRST_PID: u32 = 1_000_000;
 /// Exit codes of signals: 128 and their number.
 const KILLED: i32 = 128 + 9;
 const TERMINATED: i32 = 128 + 15;
-
-/// What a command does. The default runs until it is asked to end.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Program {
-    /// Ends by itself, at once, with this code.
-    pub exits: Option<i32>,
-    /// Is killed by the kernel for memory, at once.
-    pub runs_out_of_memory: bool,
-    /// Cannot be started, for this reason.
-    pub cannot_start: Option<String>,
-    /// Takes no notice of being asked to end.
-    pub ignores_stop: bool,
-    /// Ends with this code when asked to; else the signal ends it.
-    pub exits_when_stopped: Option<i32>,
-    /// Written to standard output, when run by exec.
-    pub prints: String,
-    /// Writes its standard input to standard output, when run by exec.
-    pub echoes: bool,
-}
 
 /// Containers that are only remembered; clones share them, as several clients of one runtime do.
 #[derive(Clone, Debug)]
@@ -291,6 +274,10 @@ impl ContainerRuntime for MemoryRuntime {
         Ok(self.shared.state.lock().sandboxes.values().cloned().collect())
     }
 
+    async fn sandboxes_of_pod(&self, uid: &str) -> Result<Vec<Sandbox>, RuntimeError> {
+        Ok(self.shared.state.lock().sandboxes.values().filter(|one| one.pod.uid == uid).cloned().collect())
+    }
+
     async fn create(&self, spec: &ContainerSpec) -> Result<ContainerId, RuntimeError> {
         let id = ContainerId::of(&spec.sandbox, &spec.name, spec.attempt);
         let reference = crate::containerd::full(&spec.image)?;
@@ -395,6 +382,11 @@ impl ContainerRuntime for MemoryRuntime {
         Ok(self.shared.state.lock().containers.values().map(|kept| kept.container.clone()).collect())
     }
 
+    async fn containers_of_pod(&self, uid: &str) -> Result<Vec<Container>, RuntimeError> {
+        let state = self.shared.state.lock();
+        Ok(state.containers.values().map(|kept| &kept.container).filter(|one| one.pod.uid == uid).cloned().collect())
+    }
+
     async fn exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<Exec, RuntimeError> {
         if !self.shared.state.lock().containers.contains_key(id) {
             return Err(not_found("container", id));
@@ -458,42 +450,5 @@ impl ContainerRuntime for MemoryRuntime {
             }
         });
         Ok(news.boxed())
-    }
-}
-
-/// A command that prints, copies its input if it does that, and ends.
-fn run(program: Program, spec: &ExecSpec) -> Exec {
-    /// As much as a pipe holds.
-    const STREAM_BYTES: usize = 64 * 1024;
-    let (stdout, mut printed) = tokio::io::duplex(STREAM_BYTES);
-    let (stdin, mut input) = tokio::io::duplex(STREAM_BYTES);
-    let (exited, exit) = tokio::sync::oneshot::channel();
-    let has_input = spec.stdin;
-    tokio::spawn(async move {
-        use tokio::io::AsyncWriteExt;
-        // A reader that has gone wants nothing.
-        let _ = printed.write_all(program.prints.as_bytes()).await;
-        if program.echoes && has_input {
-            let _ = tokio::io::copy(&mut input, &mut printed).await;
-        }
-        let _ = exited.send(program.exits.unwrap_or(0));
-    });
-    Exec {
-        stdin: spec.stdin.then(|| Box::new(stdin) as _),
-        stdout: Box::new(stdout),
-        stderr: (!spec.tty).then(|| Box::new(tokio::io::empty()) as _),
-        control: Box::new(NoTerminal),
-        exit: Box::pin(
-            async move { exit.await.map_err(|_| RuntimeError::Exec { message: "it was abandoned".to_owned() }) },
-        ),
-    }
-}
-
-struct NoTerminal;
-
-#[async_trait]
-impl ExecControl for NoTerminal {
-    async fn resize(&self, _: TerminalSize) -> Result<(), RuntimeError> {
-        Ok(())
     }
 }

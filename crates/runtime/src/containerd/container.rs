@@ -254,9 +254,10 @@ impl Containerd {
         }
     }
 
-    pub(super) async fn list_containers(&self) -> Result<Vec<Container>, RuntimeError> {
-        let records = self.records(labels::CONTAINER).await?;
-        let tasks = self.all_tasks().await?;
+    pub(super) async fn list_containers(&self, pod: Option<&str>) -> Result<Vec<Container>, RuntimeError> {
+        let records = self.records(labels::CONTAINER, pod.map(|uid| (labels::UID, uid))).await?;
+        let may_run = |record: &&Record| labels::exit_from_labels(&record.labels).is_none();
+        let tasks = self.tasks_of(records.iter().filter(may_run).collect()).await?;
         let mut found = Vec::with_capacity(records.len());
         for record in records {
             let Some(identity) = Identity::from_labels(&record.labels) else { continue };

@@ -67,9 +67,9 @@ impl Containerd {
         self.delete_record(id.as_str()).await
     }
 
-    pub(super) async fn list_sandboxes(&self) -> Result<Vec<Sandbox>, RuntimeError> {
-        let records = self.records(labels::SANDBOX).await?;
-        let tasks = if records.iter().any(has_container) { self.all_tasks().await? } else { Default::default() };
+    pub(super) async fn list_sandboxes(&self, pod: Option<&str>) -> Result<Vec<Sandbox>, RuntimeError> {
+        let records = self.records(labels::SANDBOX, pod.map(|uid| (labels::UID, uid))).await?;
+        let tasks = self.tasks_of(records.iter().filter(|record| has_container(record)).collect()).await?;
         let found = records.into_iter().filter_map(|record| {
             let runs = runs(&record, tasks.get(&record.id));
             self.sandbox(record, runs)
@@ -91,12 +91,8 @@ impl Containerd {
     }
 
     async fn containers_of(&self, id: &SandboxId) -> Result<Vec<ContainerId>, RuntimeError> {
-        let is_of = |record: &Record| {
-            Identity::from_labels(&record.labels)?.container.filter(|(sandbox, _)| sandbox == id).map(|_| ())
-        };
-        let records = self.records(labels::CONTAINER).await?;
-        let of = records.into_iter().filter(|record| is_of(record).is_some());
-        Ok(of.map(|record| ContainerId::from(record.id)).collect())
+        let records = self.records(labels::CONTAINER, Some((labels::SANDBOX_ID, id.as_str()))).await?;
+        Ok(records.into_iter().map(|record| ContainerId::from(record.id)).collect())
     }
 
     /// Makes a record that is not there yet.

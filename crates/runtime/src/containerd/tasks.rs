@@ -47,7 +47,22 @@ impl Containerd {
         }
     }
 
-    pub(super) async fn all_tasks(&self) -> Result<HashMap<String, Process>, RuntimeError> {
+    /// The tasks of these records by their ids, and perhaps others. One whose shim does not answer is left out.
+    pub(super) async fn tasks_of(&self, records: Vec<&Record>) -> Result<HashMap<String, Process>, RuntimeError> {
+        // For a list containerd asks every shim of the machine, one after the other.
+        const ASKED_SINGLY: usize = 4;
+        if records.len() > ASKED_SINGLY {
+            return self.all_tasks().await;
+        }
+        let mut found = HashMap::new();
+        for record in records {
+            let Ok(task) = self.task(&record.id).await else { return self.all_tasks().await };
+            found.extend(task.map(|task| (record.id.clone(), task)));
+        }
+        Ok(found)
+    }
+
+    async fn all_tasks(&self) -> Result<HashMap<String, Process>, RuntimeError> {
         let request = self.request(ListTasksRequest::default());
         let listed = self.tasks().list(request).await.map_err(self.refused("list tasks"))?.into_inner().tasks;
         let by_id =

@@ -226,6 +226,13 @@ async fn a_new_client_finds_everything(runtime: &Runtime, observer: &Runtime) {
     let found = container(observer, &running).await;
     assert!(matches!(found.state, ContainerState::Running { .. }));
     assert_eq!((&found.pod, found.name.as_str(), found.attempt), (&spec.pod, "running", 2));
+    let of_pod = observer.containers_of_pod(&spec.pod.uid).await.expect("lists");
+    assert!(of_pod.len() == 2 && of_pod.contains(&found), "{of_pod:?}");
+    assert_eq!(observer.sandboxes_of_pod(&spec.pod.uid).await.expect("lists"), std::slice::from_ref(sandbox));
+    for other in ["other", "", "a\",labels.x~=\".\\\né"] {
+        assert_eq!(observer.containers_of_pod(other).await.expect("lists"), [], "{other}");
+        assert_eq!(observer.sandboxes_of_pod(other).await.expect("lists"), [], "{other}");
+    }
     assert_eq!(found.labels.get("spec").map(String::as_str), Some("1234"));
     assert_eq!(found.image, "mesh.test/busybox:1");
     pod.until_ready(&running).await;
