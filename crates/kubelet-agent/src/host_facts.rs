@@ -159,12 +159,12 @@ pub fn architecture() -> &'static str {
 pub fn node_info(runtime: &str) -> Value {
     let release = text("/etc/os-release");
     let pretty = release.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux");
-    let kubelet = text("/etc/kubelet-id");
+    let machine = text("/etc/machine-id");
     let system = text("/sys/class/dmi/id/product_uuid");
     let swap = Some(meminfo(&text("/proc/meminfo"), "SwapTotal")).filter(|bytes| *bytes > 0);
     let mut info = json!({
-        "machineID": kubelet,
-        "systemUUID": if system.is_empty() { &kubelet } else { &system },
+        "machineID": machine,
+        "systemUUID": if system.is_empty() { &machine } else { &system },
         "bootID": text("/proc/sys/kernel/random/boot_id"),
         "kernelVersion": text("/proc/sys/kernel/osrelease"),
         "osImage": pretty.trim_matches('"'),
@@ -184,6 +184,12 @@ pub fn node_info(runtime: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_is_known_by_its_machines_id() {
+        let id = fs::read_to_string("/etc/machine-id").unwrap_or_default();
+        assert_eq!(node_info("")["machineID"], id.trim());
+    }
 
     #[test]
     fn files_of_the_system_are_read() {
