@@ -61,9 +61,27 @@ pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
     };
     let Some(ty) = ty else { return Err(DecodeError::UnknownKind { api_version, kind }) };
     let mut object = read(ty, raw, DEPTH)?;
+    if (&*api_version, &*kind) == ("v1", "Secret") {
+        keep_bytes(raw, &mut object)?;
+    }
     object.insert("apiVersion".to_owned(), api_version.into());
     object.insert("kind".to_owned(), kind.into());
     Ok(object.into())
+}
+
+/// What a Secret's `stringData` holds ends up in `data`, byte by byte. What is no text goes there at once: JSON could not carry it.
+fn keep_bytes(secret: &[u8], object: &mut Map<String, Value>) -> Result<(), DecodeError> {
+    const STRING_DATA: u32 = 4;
+    for field in Reader::new(secret) {
+        let (STRING_DATA, entry) = field? else { continue };
+        let bytes = part(&entry, 2)?.map_or(Ok(&[][..]), |value| value.bytes())?;
+        if str::from_utf8(bytes).is_err() {
+            let (key, value) = map_entry(Shape::Bytes, false, entry.bytes()?, DEPTH)?;
+            object.get_mut("stringData").and_then(Value::as_object_mut).and_then(|plain| plain.remove(&key));
+            object.entry("data").or_insert_with(|| json!({}))[key] = value;
+        }
+    }
+    Ok(())
 }
 
 fn type_meta(bytes: &[u8]) -> Result<(String, String), DecodeError> {

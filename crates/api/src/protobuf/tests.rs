@@ -219,3 +219,12 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn bytes_that_are_no_text_reach_a_secrets_data_and_are_replaced_elsewhere() {
+    let entry = |number, key: &[u8], value: &[u8]| field(number, &[field(1, key), field(2, value)].concat());
+    let secret = [entry(2, b"csrf", b"old"), entry(4, b"csrf", b"\xff\xfe"), entry(4, b"user", b"me")];
+    let expect = json!({ "data": { "csrf": "//4=" }, "stringData": { "user": "me" } });
+    check("v1", "Secret", &[&secret.concat()], expect);
+    check("v1", "ConfigMap", &[&entry(2, b"cut", b"a\xe2\x82")], json!({ "data": { "cut": "a\u{fffd}\u{fffd}" } }));
+}

@@ -24,9 +24,14 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// As UTF-8.
+    /// As UTF-8. Go's strings are any bytes, and its clients send them so; in JSON each byte that is no text becomes U+FFFD.
     pub(super) fn text(&self) -> Result<String, DecodeError> {
-        String::from_utf8(self.bytes()?.to_vec()).map_err(|_| DecodeError::Malformed)
+        let mut text = String::new();
+        for chunk in self.bytes()?.utf8_chunks() {
+            text.push_str(chunk.valid());
+            text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+        }
+        Ok(text)
     }
 
     /// As a number. Signed ones are sign-extended to 64 bits.
