@@ -21,6 +21,8 @@ mod volume_zone;
 pub(crate) struct Filter {
     /// As the upstream scheduler names it.
     pub(crate) name: &'static str,
+    /// Whether it may refuse any node to this pod: most have nothing to say to most pods, and are not asked then.
+    pub(crate) concerns: fn(&Cycle<'_>) -> bool,
     /// Whether a node will do.
     pub(crate) check: fn(&Cycle<'_>, &Candidate<'_>) -> bool,
     /// Why it will not; asked only about nodes that failed the check.

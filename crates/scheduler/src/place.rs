@@ -39,6 +39,8 @@ pub(crate) struct Cycle<'a> {
     pub(crate) neighbours: Neighbours<'a>,
     pub(crate) storage: Wants<'a>,
     pub(crate) devices: devices::Wants<'a>,
+    /// Those that concern the pod.
+    filters: Vec<&'static Filter>,
 }
 
 /// A known node and its sums.
@@ -112,7 +114,8 @@ impl<'a> Cycle<'a> {
         let only = named(pod);
         let spreading = Spreading::of(pod, snapshot);
         let neighbours = Neighbours::of(pod, snapshot);
-        Self { pod, snapshot, only, spreading, neighbours, storage, devices }
+        let cycle = Self { pod, snapshot, only, spreading, neighbours, storage, devices, filters: Vec::new() };
+        Self { filters: FILTERS.iter().filter(|filter| (filter.concerns)(&cycle)).collect(), ..cycle }
     }
 
     fn placement(&self, on: &Candidate<'_>, score: i64, feasible: usize) -> Placement {
@@ -139,7 +142,7 @@ impl<'a> Cycle<'a> {
 
     /// The first filter that refuses a node.
     fn refusing(&self, candidate: &Candidate<'_>) -> Option<&'static Filter> {
-        FILTERS.iter().find(|filter| !(filter.check)(self, candidate))
+        self.filters.iter().copied().find(|filter| !(filter.check)(self, candidate))
     }
 
     /// Whether a node may take the pod once less important ones are gone.

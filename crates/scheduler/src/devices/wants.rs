@@ -127,6 +127,11 @@ impl<'a> Wants<'a> {
         is_known && !extended::has_plugin(node, resource)
     }
 
+    /// Whether it wants no device.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.allocated.is_empty() && self.open.is_empty() && self.extended.is_empty()
+    }
+
     /// A claim whose devices are of no use on a node.
     fn stale_on(&self, node: &Node) -> Option<&(String, &'a Claim)> {
         let serves = |claim: &Claim| {

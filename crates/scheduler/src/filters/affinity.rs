@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "InterPodAffinity", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "InterPodAffinity", concerns, check, explain };
 
 /// Pods in domains: by topology key and value.
 type Domains<'a> = FxHashMap<(&'a str, &'a str), i64>;
@@ -99,6 +99,10 @@ fn add<'a>(to: &mut Domains<'a>, class: &'a Class, term: &'a PodTerm, snapshot: 
     for (domain, count) in domains(class, &term.topology_key, snapshot) {
         *to.entry(domain).or_default() += count;
     }
+}
+
+fn concerns(cycle: &Cycle<'_>) -> bool {
+    !(cycle.pod.near.is_empty() && cycle.pod.far.is_empty() && cycle.neighbours.unwelcome.is_empty())
 }
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {

@@ -5,7 +5,11 @@ use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "DynamicResources", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "DynamicResources", concerns, check, explain };
+
+fn concerns(cycle: &Cycle<'_>) -> bool {
+    !cycle.devices.is_empty()
+}
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     cycle.devices.on(on.node).is_ok()

@@ -5,7 +5,11 @@ use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "NodeAffinity", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "NodeAffinity", concerns, check, explain };
+
+fn concerns(cycle: &Cycle<'_>) -> bool {
+    !cycle.pod.node_selector.is_empty() || cycle.pod.node_terms.is_some()
+}
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     cycle.pod.may_choose(on.node)

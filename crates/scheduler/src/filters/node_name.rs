@@ -5,10 +5,14 @@ use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "NodeName", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "NodeName", concerns, check, explain };
+
+fn concerns(cycle: &Cycle<'_>) -> bool {
+    !cycle.pod.node.is_empty()
+}
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
-    cycle.pod.node.is_empty() || cycle.pod.node == on.node.name
+    cycle.pod.node == on.node.name
 }
 
 fn explain(_: &Cycle<'_>, _: &Candidate<'_>) -> Refusal {

@@ -8,7 +8,11 @@ use crate::{
 };
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "NodePorts", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "NodePorts", concerns, check, explain };
+
+fn concerns(cycle: &Cycle<'_>) -> bool {
+    !cycle.pod.ports.is_empty()
+}
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     let is_taken = |port: &HostPort| {

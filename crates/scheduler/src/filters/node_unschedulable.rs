@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "NodeUnschedulable", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "NodeUnschedulable", concerns: |_| true, check, explain };
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     let taint =

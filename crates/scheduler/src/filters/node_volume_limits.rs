@@ -6,11 +6,15 @@ use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "NodeVolumeLimits", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "NodeVolumeLimits", concerns, check, explain };
+
+fn concerns(cycle: &Cycle<'_>) -> bool {
+    !cycle.pod.claims.is_empty()
+}
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     let storage = &cycle.snapshot.storage;
-    let Some(limits) = storage.drivers.limits(&on.node.name).filter(|_| !cycle.pod.claims.is_empty()) else {
+    let Some(limits) = storage.drivers.limits(&on.node.name) else {
         return true;
     };
     let volumes = |pod: &crate::Pod| -> Vec<(String, String)> {

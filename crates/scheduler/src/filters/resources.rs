@@ -5,7 +5,7 @@ use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "NodeResourcesFit", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "NodeResourcesFit", concerns: |_| true, check, explain };
 
 /// One resource: what is wanted, what there is, what is taken of it.
 struct Wanted<'a> {
@@ -29,7 +29,7 @@ fn has_no_place(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
 fn wanted<'a>(cycle: &'a Cycle<'_>, on: &'a Candidate<'_>) -> impl Iterator<Item = Wanted<'a>> {
     let (pod, there, taken) = (&cycle.pod.requests, &on.node.allocatable, &on.state.requested);
     let kept = on.state.amounts_kept_from(cycle.pod);
-    let of = |name, amount, there, taken: [i64; 2]| Wanted { name, amount, there, taken: taken.iter().sum() };
+    let of = |name, amount, there, [taken, kept]: [i64; 2]| Wanted { name, amount, there, taken: taken + kept };
     let storage = [taken.ephemeral_storage, kept.ephemeral_storage];
     let known = [
         of("cpu", pod.milli_cpu, there.milli_cpu, [taken.milli_cpu, kept.milli_cpu]),

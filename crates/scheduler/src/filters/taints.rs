@@ -5,7 +5,7 @@ use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "TaintToleration", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "TaintToleration", concerns: |_| true, check, explain };
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     cycle.pod.repelled_by(on.node).is_none()

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "PodTopologySpread", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "PodTopologySpread", concerns, check, explain };
 
 /// The required constraints of a pod, and how its kind is spread now.
 pub(crate) struct Spreading<'a>(Vec<Constraint<'a>>);
@@ -75,6 +75,10 @@ impl Constraint<'_> {
         let there = self.domains.get(domain).copied().unwrap_or_default();
         Some(there + self.own - self.least <= self.spread.max_skew)
     }
+}
+
+fn concerns(cycle: &Cycle<'_>) -> bool {
+    !cycle.spreading.0.is_empty()
 }
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {

@@ -5,7 +5,11 @@ use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "VolumeBinding", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "VolumeBinding", concerns, check, explain };
+
+fn concerns(cycle: &Cycle<'_>) -> bool {
+    !cycle.storage.is_empty()
+}
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     cycle.storage.on(on.node).is_ok()

@@ -5,7 +5,11 @@ use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "VolumeRestrictions", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "VolumeRestrictions", concerns, check, explain };
+
+fn concerns(cycle: &Cycle<'_>) -> bool {
+    cycle.storage.taken
+}
 
 fn check(cycle: &Cycle<'_>, _: &Candidate<'_>) -> bool {
     !cycle.storage.taken

@@ -4,7 +4,11 @@ use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
 /// The row.
-pub(super) const FILTER: Filter = Filter { name: "VolumeZone", check, explain };
+pub(super) const FILTER: Filter = Filter { name: "VolumeZone", concerns, check, explain };
+
+fn concerns(cycle: &Cycle<'_>) -> bool {
+    !cycle.storage.is_empty()
+}
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     cycle.storage.are_near(on.node)

@@ -24,5 +24,6 @@ fn score(cycle: &Cycle<'_>, on: &Candidate<'_>) -> i64 {
 
 /// What share of all is left.
 fn share(left: i64, all: i64) -> i64 {
-    if left <= 0 { 0 } else { i64::try_from(i128::from(left) * i128::from(MAX) / i128::from(all)).unwrap_or(MAX) }
+    // Past 92 PB the product is too large; a hundredth of so much is exact enough.
+    left.max(0).checked_mul(MAX).map_or_else(|| left / (all / MAX).max(1), |product| product / all)
 }

@@ -87,6 +87,11 @@ impl<'a> Wants<'a> {
         self.waiting.iter().map(|one| one.on(node, &mut taken)).collect()
     }
 
+    /// Whether it wants no volume.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bound.is_empty() && self.waiting.is_empty()
+    }
+
     /// Whether its volumes are in the node's zone.
     pub(crate) fn are_near(&self, node: &Node) -> bool {
         self.bound.iter().flatten().all(|volume| is_near((*volume).as_ref(), node))
