@@ -7,6 +7,8 @@
 mod pace;
 pub(crate) mod tolerance;
 
+use std::cell::LazyCell;
+
 use api::{
     kinds::{
         node::NODE,
@@ -55,12 +57,14 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if taints.is_empty() {
         return plan;
     }
-    let earliest = pace::earliest(view, &node, &taints, now);
+    // It looks at all nodes, and each that joins is tainted for a moment.
+    let earliest = LazyCell::new(|| pace::earliest(view, &node, &taints, now));
     for pod in view.by_index(&POD, NODE_INDEX, &key.name).filter(|pod| !meta::is_being_deleted(pod)) {
         match Tolerance::of(&pod, &taints) {
             Tolerance::Forever => {}
             Tolerance::Until(at) => {
-                let at = at.max(heard_until(view, key, &pod, &taints)).max(earliest);
+                let at = at.max(heard_until(view, key, &pod, &taints));
+                let at = if at <= now { *earliest } else { at };
                 if at <= now {
                     plan.actions.extend(evict(&pod, now, &MANAGER));
                 } else {
