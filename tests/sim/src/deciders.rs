@@ -6,6 +6,15 @@ use std::time::Duration;
 pub mod quorum;
 pub mod withdrawal;
 
+/// How large a world is.
+#[derive(Clone, Copy, Debug)]
+pub struct Size {
+    /// Machines at its beginning.
+    pub nodes: u64,
+    /// How long it lives.
+    pub life: Duration,
+}
+
 /// What came of some hours.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Account {

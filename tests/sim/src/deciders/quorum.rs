@@ -5,10 +5,7 @@
 //! every step: steps come to an end; the voters never become fewer than the members ask for, nor mostly dead; nobody votes
 //! who must not, nor who has forgotten what it promised; and in a cluster left alone for long no dead member votes while a living one could.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use membership::{
     KeyFingerprint, Member, NodeId, Role, VoterPreference,
@@ -16,10 +13,7 @@ use membership::{
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::Account;
-
-/// Seconds in the life of a world.
-const LIFE: u64 = 4 * 3600;
+use super::{Account, Size};
 
 /// Seconds of silence after which a voter counts as dead.
 const DEAD_AFTER: u64 = 30;
@@ -30,8 +24,8 @@ const CATCH_UP: u64 = 3;
 /// Seconds without a fault after which all must be settled.
 const SETTLED_AFTER: u64 = DEAD_AFTER + 4 * CATCH_UP;
 
-/// Most members, dead and alive.
-const MEMBERS: usize = 9;
+/// Most members beside those of the beginning, dead and alive.
+const JOINERS: usize = 8;
 
 /// Steps in one second: far more than all members together need.
 const STEPS: usize = 64;
@@ -46,6 +40,7 @@ const DOWN: u64 = 400;
 struct World {
     now: u64,
     next_id: u64,
+    most: usize,
     members: Vec<Member>,
     quorum: Quorum,
     /// Until when members are down, and since when they are silent.
@@ -61,20 +56,21 @@ struct World {
 ///
 /// # Errors
 /// The invariant that did not hold, when and how.
-pub fn run(seed: u64) -> Result<Account, String> {
+pub fn run(seed: u64, size: Size) -> Result<Account, String> {
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut world = World::default();
-    world.join(&mut rng);
-    world.quorum.voters = world.members.iter().map(|member| member.id).collect();
-    world.account.simulated = Duration::from_secs(LIFE);
-    while world.now < LIFE {
+    let mut world = World { most: size.nodes as usize + JOINERS, ..World::default() };
+    (0..size.nodes).for_each(|_| world.join(&mut rng));
+    world.quorum.voters = [world.members[0].id].into();
+    world.account.simulated = size.life;
+    while world.now < size.life.as_secs() {
         world.now += 1;
         if rng.random_bool(FAULT_CHANCE) {
             world.trouble(&mut rng);
         }
         let acted = world.act();
         acted.map_err(|why| {
-            format!("seed {seed}, second {}: {why}; {:?}, {:?}", world.now, world.quorum, world.members)
+            let members: Vec<_> = world.members.iter().filter(|member| world.matters(member)).collect();
+            format!("seed {seed}, second {}: {why}; {:?}, {members:?}", world.now, world.quorum)
         })?;
     }
     Ok(world.account)
@@ -113,11 +109,20 @@ impl World {
         self.is_up(id) && !self.quorum.rewound.contains(&id)
     }
 
+    /// Among thousands a fault seldom meets one of these by itself.
+    fn matters(&self, member: &Member) -> bool {
+        self.members.len() <= 1 + JOINERS || member.role != Role::Worker
+    }
+
     fn trouble(&mut self, rng: &mut StdRng) {
-        let place = rng.random_range(0..self.members.len());
+        let mut places: Vec<usize> = (0..self.members.len()).collect();
+        if rng.random() {
+            places.retain(|place| self.matters(&self.members[*place]));
+        }
+        let place = places[rng.random_range(0..places.len())];
         let (id, most) = (self.members[place].id, rng.random_range(1..DOWN));
-        match rng.random_range(0..7) {
-            0 if self.members.len() < MEMBERS => self.join(rng),
+        match rng.random_range(0..8) {
+            0 if self.members.len() < self.most => self.join(rng),
             1 if self.may_go(place) => self.members[place].leaving = true,
             // A wiped machine: its old self is removed by a person, as soon as the rest can do without it.
             2 if self.may_go(place) && self.members.len() > 1 && self.quorum.leader != Some(id) => {
@@ -131,10 +136,18 @@ impl World {
                 self.quorum.rewound.insert(id);
                 self.quorum.leader = self.quorum.leader.filter(|leader| *leader != id);
             }
+            5 => self.lose_zone(place, self.now + most),
             _ => drop(self.down.entry(id).or_insert(self.now + most)),
         }
         self.account.faults += 1;
         self.last_fault = self.now;
+    }
+
+    /// A member and all beside it: a third of the cluster.
+    fn lose_zone(&mut self, place: usize, until: u64) {
+        for member in self.members.iter().filter(|member| member.zone == self.members[place].zone) {
+            self.down.entry(member.id).or_insert(until);
+        }
     }
 
     fn may_go(&self, place: usize) -> bool {

@@ -1,7 +1,7 @@
 //! [`net::dataplane::reach::Reach`] on every node of a world in which nodes die, and paths break alone, in groups and on
 //! one side. Main function: [`run`].
 //!
-//! Judged for every node that runs, at every step: who is dead is not used, unless it is this node that looks cut off; who
+//! Judged for nodes that run, at every step: who is dead is not used, unless it is this node that looks cut off; who
 //! has been reachable for long is used; while cut off nothing changes; and a node that is not cut off has at most half of
 //! its peers dead (with one peer, that one).
 
@@ -13,20 +13,23 @@ use std::{
 use net::{NodeId, dataplane::reach::Reach, overlay::PathState};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::Account;
+use super::{Account, Size};
 
 /// Between two looks.
 const STEP: Duration = Duration::from_millis(250);
 
 /// Silence after which the overlay calls a path dead.
-const DEAD_AFTER: Duration = Duration::from_secs(3);
+const DEAD_AFTER: Duration = Duration::from_secs(2);
 
 /// A path that held so long must be used again, whatever its past: the longest hysteresis, what it takes until the path
 /// is first heard of, and a step.
 const USED_AFTER: Duration = Duration::from_secs(65);
 
-/// How long a world lives.
-const LIFE: Duration = Duration::from_secs(3600);
+/// Nodes whose views are judged: of a small world all. Each decides alone, so that more would show nothing new.
+const OBSERVERS: usize = 9;
+
+/// Paths that are looked at in a step, at most.
+const PATHS: usize = 10_000;
 
 /// Longest time that a fault lasts.
 const FAULT: Duration = Duration::from_secs(150);
@@ -46,9 +49,10 @@ struct Observer {
     sound_since: BTreeMap<NodeId, Duration>,
 }
 
-/// Ends of faults: until then the node is down, or the path (ordered pair) is broken.
+/// Ends of faults: until then the node is down, or the path (an observer, and whom it hears) is broken.
 #[derive(Debug, Default)]
 struct Truth {
+    observers: Vec<NodeId>,
     down: BTreeMap<NodeId, Duration>,
     broken: BTreeMap<(NodeId, NodeId), Duration>,
 }
@@ -64,42 +68,45 @@ impl Truth {
 
     fn trouble(&mut self, nodes: &[NodeId], now: Duration, rng: &mut StdRng) {
         let end = now + FAULT.mul_f64(rng.random());
-        let one = nodes[rng.random_range(0..nodes.len())];
+        let among = if rng.random() { nodes } else { &self.observers };
+        let one = among[rng.random_range(0..among.len())];
         match rng.random_range(0..4) {
             0 => drop(self.down.insert(one, end)),
             1 => self.split(nodes, end, |id| id == one),
             2 => {
-                let sides: u64 = rng.random();
-                self.split(nodes, end, |id| sides >> id.0 & 1 == 1);
+                let share = rng.random();
+                let side: BTreeSet<NodeId> = nodes.iter().copied().filter(|_| rng.random_bool(share)).collect();
+                self.split(nodes, end, |id| side.contains(&id));
             }
             _ => drop(self.broken.insert((one, nodes[rng.random_range(0..nodes.len())]), end)),
         }
     }
 
     fn split(&mut self, nodes: &[NodeId], end: Duration, side: impl Fn(NodeId) -> bool) {
-        let pairs = nodes.iter().flat_map(|a| nodes.iter().map(move |b| (*a, *b)));
+        let pairs = self.observers.iter().flat_map(|a| nodes.iter().map(move |b| (*a, *b)));
         self.broken.extend(pairs.filter(|(a, b)| side(*a) != side(*b)).map(|pair| (pair, end)));
     }
 }
 
-/// One hour of one world.
+/// The life of one world.
 ///
 /// # Errors
 /// The invariant that did not hold, when and where.
-pub fn run(seed: u64) -> Result<Account, String> {
+pub fn run(seed: u64, size: Size) -> Result<Account, String> {
     let mut rng = StdRng::seed_from_u64(seed);
-    let nodes: Vec<NodeId> = (1..=rng.random_range(2..10)).map(NodeId).collect();
-    let mut truth = Truth::default();
+    let nodes: Vec<NodeId> = (1..=size.nodes).map(NodeId).collect();
+    let observed = &nodes[..nodes.len().min(OBSERVERS).min(PATHS.div_ceil(nodes.len()))];
+    let mut truth = Truth { observers: observed.to_vec(), ..Truth::default() };
     let mut observers: BTreeMap<NodeId, Observer> = BTreeMap::new();
-    let mut account = Account { simulated: LIFE, ..Account::default() };
+    let mut account = Account { simulated: size.life, ..Account::default() };
     let mut now = Duration::ZERO;
-    while now < LIFE {
+    while now < size.life {
         now += STEP;
         if rng.random_bool(FAULT_CHANCE) {
             truth.trouble(&nodes, now, &mut rng);
             account.faults += 1;
         }
-        for id in &nodes {
+        for id in observed {
             if !truth.is_up(*id, now) {
                 observers.remove(id);
                 continue;
