@@ -28,7 +28,8 @@ const CREATES: u64 = 100;
 /// `count` ConfigMaps of 1 KiB, for the others to list.
 pub(crate) async fn fill(target: &Target) -> Result<Sample> {
     target.client.create_namespace(NAMESPACE).await?;
-    measure(target, target.count, create(target, target.count)).await
+    let bytes = target.client.create(NAMESPACE, &format!("first-{}", std::process::id())).await?;
+    Ok(Sample { bytes, ..measure(target, target.count, create(target, target.count)).await? })
 }
 
 /// `count` watchers of what is there. An operation is one event at one of them.

@@ -7,9 +7,6 @@ use super::{costs::memory, lab::Lab, node::Node, row::Measured, sample::Sample};
 /// Number of that node.
 const SPARE: u16 = 1;
 
-/// One of the load's ConfigMaps as the API serves it, in bytes.
-const OBJECT_BYTES: f64 = 1400.0;
-
 /// So many make a list of 25 MB.
 const LISTED: u32 = 18_000;
 
@@ -35,8 +32,9 @@ pub(crate) fn peak(lab: &mut Lab, load: &str) -> Result<Measured> {
 pub(crate) fn state(lab: &mut Lab) -> Result<Measured> {
     let count = 2 * WARMING;
     let (sample, added) = on_filled(lab, WARMING, "crowd-fill", count, "VmRSS")?;
-    let value = added * f64::from(1 << 20) / (f64::from(count) * OBJECT_BYTES);
-    Ok(Measured { value, cpu: sample.cpu, note: format!("{count} ConfigMaps, {added:.0} MiB"), latency: None })
+    let value = added * f64::from(1 << 20) / (f64::from(count) * sample.bytes as f64);
+    let note = format!("{count} ConfigMaps of {} bytes, {added:.0} MiB", sample.bytes);
+    Ok(Measured { value, cpu: sample.cpu, note, latency: None })
 }
 
 /// A load on a node with so many objects, and by how many MiB a figure of its memory is above what was resident before.

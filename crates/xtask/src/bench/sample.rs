@@ -26,6 +26,8 @@ pub(crate) struct Sample {
     pub(crate) p99: f64,
     /// Processor time of the processes that served, in microseconds for each operation.
     pub(crate) cpu: f64,
+    /// Bytes of one answer, where that matters.
+    pub(crate) bytes: usize,
 }
 
 impl Sample {
@@ -37,7 +39,7 @@ impl Sample {
             latencies.get(place).map_or(0.0, |time| time.as_secs_f64() * 1e3)
         };
         let cpu = cpu as f64 / operations.max(1) as f64;
-        Self { operations, seconds: elapsed.as_secs_f64(), p50: at(50), p99: at(99), cpu }
+        Self { operations, seconds: elapsed.as_secs_f64(), p50: at(50), p99: at(99), cpu, bytes: 0 }
     }
 }
 

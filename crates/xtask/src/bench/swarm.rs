@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-use super::lab::Programs;
+use super::{lab::Programs, said};
 
 /// Runs a program behind all others: on machines of their own, workers would take no processor from voters. And without rights: volumes are
 /// folders then, where one kernel would have the mounts of a thousand.
@@ -23,7 +23,7 @@ pub(crate) struct Swarm {
 }
 
 impl Swarm {
-    /// Without workers yet. `line`: what `mesh token create` printed; `first`: the number of its first worker.
+    /// With one worker. `line`: what `mesh token create` printed; `first`: the number of its first worker.
     pub(crate) fn start(programs: &Programs, line: &str, first: u32) -> Result<Self> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let ["mesh", "join", address, .., "--token", token] = words[..] else { anyhow::bail!("no line to join by") };
@@ -32,7 +32,19 @@ impl Swarm {
         command.args(APART).arg(programs.swarm.as_ref().context("the swarm was not built")?);
         command.args([address, token]).arg(programs.folder.join("w")).arg(first.to_string());
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&log)?).spawn()?;
-        Ok(Self { child, log })
+        let mut swarm = Self { child, log };
+        swarm.grow(1)?;
+        swarm.hurry_signs_of_life()?;
+        Ok(swarm)
+    }
+
+    /// A worker with a machine of its own shows that it lives however much it has to do: that thread is not behind others.
+    fn hurry_signs_of_life(&self) -> Result<()> {
+        let mut threads = std::fs::read_dir(format!("/proc/{}/task", self.pid()))?.flatten();
+        let is_urgent = |name: String| name.trim() == "urgent";
+        let thread = threads.find(|thread| std::fs::read_to_string(thread.path().join("comm")).is_ok_and(is_urgent));
+        let thread = thread.context("the swarm has no thread for signs of life")?.file_name();
+        said(Command::new("renice").args(["-n", "0", "-p"]).arg(thread)).map(drop)
     }
 
     /// Has workers join, 200 at once, until it has so many.
