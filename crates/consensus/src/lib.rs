@@ -14,6 +14,7 @@ mod convert;
 mod elections;
 mod heartbeat;
 mod leadership;
+mod lease;
 mod limits;
 mod log;
 mod machine;

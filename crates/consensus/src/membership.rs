@@ -14,7 +14,7 @@ use openraft::{
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
-use crate::{node::Inner, standing::Memory, types::TypeConfig};
+use crate::{lease::Written, node::Inner, standing::Memory};
 
 /// How long a change may take until a quorum has it.
 const CHANGE_LIMIT: Duration = Duration::from_secs(10);
@@ -94,7 +94,12 @@ impl Inner {
     }
 
     pub(crate) async fn add_learner(&self, id: NodeId) -> Result<(), MembershipError> {
-        outcome(timeout(CHANGE_LIMIT, self.raft.add_learner(id, (), false)).await)
+        outcome(timeout(CHANGE_LIMIT, self.leased(|| self.raft.add_learner(id, (), false))).await)
+    }
+
+    /// `retain`: whether voters that are none any more stay as learners.
+    async fn change(&self, change: ChangeMembers<NodeId, ()>, retain: bool) -> Result<(), MembershipError> {
+        outcome(timeout(CHANGE_LIMIT, self.leased(|| self.raft.change_membership(change.clone(), retain))).await)
     }
 
     pub(crate) async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), MembershipError> {
@@ -102,7 +107,7 @@ impl Inner {
             return Err(MembershipError::Refused("there must be a voter".into()));
         }
         let _alone = self.changing.lock().await;
-        outcome(timeout(CHANGE_LIMIT, self.raft.change_membership(voters, true)).await)
+        self.change(voters.into(), true).await
     }
 
     pub(crate) async fn remove(&self, id: NodeId) -> Result<(), MembershipError> {
@@ -114,10 +119,9 @@ impl Inner {
             if rest.is_empty() {
                 return Err(MembershipError::Refused(format!("{id} is the only voter")));
             }
-            return outcome(timeout(CHANGE_LIMIT, self.raft.change_membership(rest, false)).await);
+            return self.change(rest.into(), false).await;
         }
-        let change = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
-        outcome(timeout(CHANGE_LIMIT, self.raft.change_membership(change, false)).await)
+        self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id])), false).await
     }
 
     /// Returns once another leader is known.
@@ -185,7 +189,7 @@ pub(crate) async fn finish_changes(inner: Arc<Inner>) {
             // Whoever is changing them now has time to end it.
             let alone = inner.changing.lock().await;
             let Some(voters) = inner.wanted_voters() else { continue };
-            let finished = outcome(timeout(CHANGE_LIMIT, inner.raft.change_membership(voters, true)).await);
+            let finished = inner.change(voters.into(), true).await;
             drop(alone);
             match finished {
                 Ok(()) => info!("a change of voters that was interrupted is finished"),
@@ -200,8 +204,6 @@ pub(crate) async fn finish_changes(inner: Arc<Inner>) {
         }
     }
 }
-
-type Written<T> = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
 
 fn outcome<T>(written: Result<Written<T>, tokio::time::error::Elapsed>) -> Result<(), MembershipError> {
     match written {

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use net::{NodeId, Protocol, calls};
-use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
+use openraft::errors::{ClientWriteError, RaftError};
 use store::{Command, Outcome, WriteError};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -16,7 +15,6 @@ use crate::{
     codec, leadership, limits,
     node::Inner,
     peers::{self, CallError},
-    pulse::WORD_LASTS,
     types::Proposal,
     wire::ProposeResponse,
 };
@@ -134,14 +132,7 @@ impl Inner {
         if let Err(reason) = self.in_touch() {
             return Attempt::Refused(reason);
         }
-        let write = async {
-            let written = self.raft.client_write(Proposal(bytes.clone())).await;
-            let refused = written.as_ref().err().and_then(RaftError::forward_to_leader);
-            if refused.is_some_and(|to| to.reason == ForwardReason::LeaseExpired) && self.renew_lease().await {
-                return self.raft.client_write(Proposal(bytes)).await;
-            }
-            written
-        };
+        let write = self.leased(|| self.raft.client_write(Proposal(bytes.clone())));
         match timeout(ANSWER_LIMIT, write).await {
             Ok(Ok(written)) => match written.data.0 {
                 Some(outcome) => Attempt::Applied(written.log_id.index, outcome),
@@ -152,20 +143,6 @@ impl Inner {
             Err(_) if self.log.is_full() => Attempt::Unknown(full()),
             Err(_) => Attempt::Unknown(format!("no quorum took it within {ANSWER_LIMIT:?}")),
         }
-    }
-
-    /// openraft takes writes only while a quorum's last answer is younger than the lease, and a leader at rest calls less often than that. One whose
-    /// calls go unanswered is left to `elections`, which may want it to hold still.
-    async fn renew_lease(&self) -> bool {
-        let (mut metrics, lease) = (self.raft.data_metrics(), self.config.lease());
-        let renewed = async {
-            self.raft.trigger().heartbeat().await.ok()?;
-            while self.contact.age(&self.raft) >= lease {
-                metrics.changed().await.ok()?;
-            }
-            Some(())
-        };
-        self.contact.age(&self.raft) < WORD_LASTS && timeout(lease, renewed).await == Ok(Some(()))
     }
 
     async fn forward(&self, leader: NodeId, bytes: &Bytes) -> Attempt {

@@ -227,3 +227,20 @@ async fn a_write_after_a_rest_does_not_wait_for_the_leaders_next_call() {
         assert!(began.elapsed() < Duration::from_millis(40), "write {turn} took {:?}", began.elapsed());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn members_change_after_a_rest_whenever_it_ends() {
+    let cluster = Cluster::start(3).await;
+    let leader = &cluster.nodes[cluster.leader().expect("a leader")];
+    // awaited: as above
+    let rest = || tokio::time::sleep(Duration::from_millis(3170));
+    for turn in 0..6 {
+        rest().await;
+        leader.remove(NodeId(3)).await.unwrap_or_else(|error| panic!("removed, turn {turn}: {error}"));
+        rest().await;
+        leader.add_learner(NodeId(3)).await.unwrap_or_else(|error| panic!("added, turn {turn}: {error}"));
+        rest().await;
+        let voters = (1..=3).map(NodeId).collect();
+        leader.change_voters(voters).await.unwrap_or_else(|error| panic!("promoted, turn {turn}: {error}"));
+    }
+}
