@@ -149,8 +149,9 @@ fn without_rewound(quorum: &Quorum, dead: &BTreeSet<NodeId>) -> Option<BTreeSet<
 /// catching up, and one more death meanwhile could end the quorum.
 fn stopgap(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> Option<BTreeSet<NodeId>> {
     let has_log = |member: &&Member| quorum.voters.contains(&member.id) || quorum.caught_up.contains(&member.id);
-    let holders: Vec<Member> = members.iter().filter(has_log).cloned().collect();
-    let voters = wanted_voters(&holders, quorum, dead, max.min(quorum.voters.len()));
+    let holders = members.iter().filter(has_log).filter(is_eligible).collect();
+    // As many as there are, even or odd.
+    let voters = best(holders, max.min(quorum.voters.len()), quorum, dead);
     let lost = |voters: &BTreeSet<NodeId>| voters.intersection(dead).count();
     (voters.len() == quorum.voters.len() && lost(&voters) < lost(&quorum.voters)).then_some(voters)
 }
@@ -171,11 +172,19 @@ fn set_roles(members: &[Member], quorum: &Quorum) -> Option<Step> {
 
 fn wanted_voters(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> BTreeSet<NodeId> {
     let staying = members.iter().filter(|member| !member.leaving).count();
-    let eligible: Vec<&Member> = members.iter().filter(|member| !member.leaving && member.voter.may_vote()).collect();
+    let eligible: Vec<&Member> = members.iter().filter(is_eligible).collect();
     let size = largest_odd(quorum_size(staying, max).min(eligible.len()));
+    best(eligible, size, quorum, dead)
+}
+
+fn is_eligible(member: &&Member) -> bool {
+    !member.leaving && member.voter.may_vote()
+}
+
+/// So many of these, by their [`rank`].
+fn best(mut left: Vec<&Member>, size: usize, quorum: &Quorum, dead: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let mut zones = BTreeMap::<&str, usize>::new();
     let mut chosen = BTreeSet::new();
-    let mut left = eligible;
     while chosen.len() < size {
         let rank = |member: &&Member| {
             let crowd = zones.get(member.zone.as_str()).copied().unwrap_or(0);
