@@ -73,6 +73,11 @@ pub(crate) async fn keep(inner: Arc<Inner>, found: Standing, disk: Standing) {
             clock::tick(PERIOD).await;
         }
         keeper.write().await;
+        // A late word from when its disk was put back may have overtaken the last one, and would keep a learner from its vote for as long as
+        // nothing is written. A voter would lose its vote by it, which is a write.
+        if !keeper.votes() {
+            keeper.told.clear();
+        }
     }
 }
 
@@ -177,10 +182,9 @@ impl Keeper {
         if self.standing.lacks(known) {
             return;
         }
-        let votes = membership(&self.inner).voter_ids().any(|id| id == self.inner.id);
         let leader = self.inner.leadership.borrow().leader;
         let old_leader = leader.is_some_and(|leader| self.is_older(leader));
-        if !votes || old_leader {
+        if !self.votes() || old_leader {
             // On disk before anybody promotes it.
             self.inner.standings.vouch();
             if self.write().await {
@@ -188,6 +192,10 @@ impl Keeper {
                 self.inner.remember(Memory::Whole);
             }
         }
+    }
+
+    fn votes(&self) -> bool {
+        membership(&self.inner).voter_ids().any(|id| id == self.inner.id)
     }
 
     /// Whether what was heard is on disk.
