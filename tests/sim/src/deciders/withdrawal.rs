@@ -21,6 +21,9 @@ const STEP: Duration = Duration::from_millis(250);
 /// Silence after which the overlay calls a path dead.
 const DEAD_AFTER: Duration = Duration::from_secs(2);
 
+/// Silence after which the overlay has asked so often that a path which works has answered.
+const ASKED_AFTER: Duration = Duration::from_millis(1500);
+
 /// A path that held so long must be used again, whatever its past: the longest hysteresis, what it takes until the path
 /// is first heard of, and a step.
 const USED_AFTER: Duration = Duration::from_secs(65);
@@ -133,7 +136,9 @@ impl Observer {
         for peer in nodes.iter().filter(|peer| **peer != own) {
             if !truth.hears(own, *peer, now) {
                 self.sound_since.remove(peer);
-            } else if rng.random_bool(HEARD_CHANCE) {
+            } else if rng.random_bool(HEARD_CHANCE)
+                || self.heard.get(peer).is_some_and(|last| now - *last >= ASKED_AFTER)
+            {
                 self.heard.insert(*peer, now);
             }
             let state = match self.heard.get(peer) {
