@@ -148,8 +148,11 @@ fn without_rewound(quorum: &Quorum, dead: &BTreeSet<NodeId>) -> Option<BTreeSet<
 /// Whoever has the log takes a dead voter's place at once, although another would be the better choice: that one is still
 /// catching up, and one more death meanwhile could end the quorum.
 fn stopgap(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> Option<BTreeSet<NodeId>> {
-    let has_log = |member: &&Member| quorum.voters.contains(&member.id) || quorum.caught_up.contains(&member.id);
-    let holders = members.iter().filter(has_log).filter(is_eligible).collect();
+    // One that leaves keeps its vote a little longer.
+    let will_do = |member: &&Member| {
+        quorum.voters.contains(&member.id) || is_eligible(member) && quorum.caught_up.contains(&member.id)
+    };
+    let holders = members.iter().filter(will_do).collect();
     // As many as there are, even or odd.
     let voters = best(holders, max.min(quorum.voters.len()), quorum, dead);
     let lost = |voters: &BTreeSet<NodeId>| voters.intersection(dead).count();

@@ -241,9 +241,10 @@ fn a_voter_whose_disk_was_put_back_becomes_a_learner_and_is_promoted_again() {
 
 #[test]
 fn a_dead_one_of_four_voters_is_replaced_although_no_fifth_lives() {
-    let members: Vec<_> = (1..=5).map(|id| member(id, Role::Voter)).chain([member(6, Role::Standby)]).collect();
     let mut state = quorum(&[1, 2, 3, 4], &[5, 6]);
     state.caught_up.remove(&NodeId(6));
-    let members: Vec<_> = members.into_iter().map(|one| Member { leaving: one.id == NodeId(4), ..one }).collect();
-    assert_eq!(plan(&members, &state, &ids(&[4, 6]), 5), Some(Step::SetVoters(ids(&[1, 2, 3, 5]))));
+    for leaver in [3, 4] {
+        let members: Vec<_> = (1..=6).map(|id| Member { leaving: id == leaver, ..member(id, Role::Standby) }).collect();
+        assert_eq!(plan(&members, &state, &ids(&[4, 6]), 5), Some(Step::SetVoters(ids(&[1, 2, 3, 5]))), "{leaver}");
+    }
 }
