@@ -38,6 +38,7 @@ pub async fn run(kubelet: Arc<KubeletContext>) {
         follow_listing(&kubelet),
         follow_classes(&kubelet),
         follow_devices(&kubelet),
+        follow_imports(&kubelet),
         resync(&kubelet),
         super::kept_logs::follow_labels(&kubelet),
         save(&kubelet)
@@ -76,6 +77,15 @@ async fn follow_devices(kubelet: &KubeletContext) {
     while changes.changed().await.is_ok() {
         let uids = devices::alive(kubelet).into_iter();
         uids.filter(|uid| !kubelet.devices.of_pod(kubelet, uid).is_empty()).for_each(|uid| kubelet.wake(&uid));
+    }
+}
+
+/// A pod may wait for an image that it is not to pull.
+async fn follow_imports(kubelet: &KubeletContext) {
+    loop {
+        kubelet.pulled.next_import().await;
+        kubelet.cache.forget_images();
+        wake_all(kubelet);
     }
 }
 

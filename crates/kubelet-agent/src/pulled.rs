@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use runtime::{Credentials, PullSecrets};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 use tracing::warn;
 
 use super::{history, references};
@@ -56,6 +57,7 @@ pub struct Pulled {
     path: PathBuf,
     key: SealKey,
     known: Mutex<Known>,
+    import: Notify,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -93,7 +95,7 @@ impl Pulled {
             warn!(path = %path.display(), %error, "how images came here cannot be read; each is asked for anew");
             Known { is_lost: true, ..Known::default() }
         });
-        Self { path, key, known: Mutex::new(known) }
+        Self { path, key, known: Mutex::new(known), import: Notify::new() }
     }
 
     /// A pull with credentials begins. Blocks.
@@ -144,7 +146,14 @@ impl Pulled {
             let names = known.images.entry(digest.to_owned()).or_default();
             let origin = names.entry(repository(reference).to_owned()).or_default();
             !std::mem::replace(&mut origin.imported, true)
-        })
+        })?;
+        self.import.notify_one();
+        Ok(())
+    }
+
+    /// Until the next image is imported; at once where one was since the last time. For one who waits.
+    pub async fn next_import(&self) {
+        self.import.notified().await;
     }
 
     /// Whether an image that is here may be used by who has these credentials.

@@ -214,3 +214,14 @@ fn images_come_to_who_may_have_them_and_to_nobody_else() {
     steps.step("no password is told", || untold(&sandbox, &kubectl, &registry));
     steps.end();
 }
+
+#[test]
+fn a_pod_that_waits_for_an_image_starts_when_it_is_imported() {
+    let sandbox = Sandbox::start("imported", 1).unwrap();
+    let (kubectl, image) = (sandbox.newest("node-1"), "mesh.test/late:1");
+    let waits = [becomes("get -n NS pod late", &["ErrImageNeverPull"])];
+    becomes_of(&kubectl, "default", &pod_of(image, "late", "Never", &[]), &waits).unwrap();
+    sandbox.import("late", Image::busybox(image).unwrap()).unwrap();
+    // Before the kubelet's next look at all pods.
+    kubectl.prints("wait --for=condition=Ready pod/late --timeout=30s", "", &["condition met"]).unwrap();
+}
