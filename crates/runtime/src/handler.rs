@@ -98,7 +98,7 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
     /// All sandboxes.
     async fn sandboxes(&self) -> Result<Vec<Sandbox>, RuntimeError>;
 
-    /// Those of one pod. What this costs does not grow with the others.
+    /// Those of one pod. Others are neither sent nor, as a rule, asked about.
     async fn sandboxes_of_pod(&self, uid: &str) -> Result<Vec<Sandbox>, RuntimeError>;
 
     /// Makes a container, with its root filesystem, in a sandbox.
@@ -162,7 +162,7 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
     /// All containers.
     async fn containers(&self) -> Result<Vec<Container>, RuntimeError>;
 
-    /// Those of one pod. What this costs does not grow with the others.
+    /// Those of one pod. Others are neither sent nor, as a rule, asked about.
     async fn containers_of_pod(&self, uid: &str) -> Result<Vec<Container>, RuntimeError>;
 
     /// The folder of the host that holds what a container wrote to its root filesystem; `None` where there is none, or no such
