@@ -1,9 +1,33 @@
 //! Where connections run: with the endpoint that they belong to, whoever opened them. Main type: [`Driver`].
+//!
+//! A packet on a machine at rest is to wake one thread, once. [`Task`] and [`Timer`] each spare it another wake-up.
 
-use std::{future::Future, io, pin::Pin, sync::Arc, time::Instant};
+use std::{
+    future::Future,
+    io,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering},
+    },
+    task::{Context, Poll, Wake, Waker},
+    time::{Duration, Instant},
+};
 
+use futures::task::AtomicWaker;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
-use tokio::runtime::Handle;
+use tokio::{
+    runtime::Handle,
+    time::{Sleep, sleep_until},
+};
+
+/// A timer that is put off by more than this is that of a connection which comes to rest.
+const FAR: Duration = Duration::from_millis(500);
+
+/// States of an [`Alarm`].
+const WAITING: u8 = 0;
+const RUNNING: u8 = 1;
+const WOKEN: u8 = 2;
 
 /// The runtime in which an endpoint was started.
 #[derive(Debug)]
@@ -12,15 +36,135 @@ pub(crate) struct Driver(pub(crate) Handle);
 impl Runtime for Driver {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
         let _there = self.0.enter();
-        TokioRuntime.new_timer(at)
+        Box::pin(Timer(Box::pin(sleep_until(at.into()))))
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        self.0.spawn(future);
+        self.0.spawn(Task::new(future));
     }
 
     fn wrap_udp_socket(&self, socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         let _there = self.0.enter();
         TokioRuntime.wrap_udp_socket(socket)
+    }
+}
+
+/// Goes on at once where it was woken while it ran, but yields the second time.
+///
+/// Quinn yields after 50 µs of work, which one packet takes with cold caches, and tokio wakes another thread for each task that yields.
+struct Task {
+    future: Pin<Box<dyn Future<Output = ()> + Send>>,
+    alarm: Arc<Alarm>,
+    waker: Waker,
+}
+
+/// Wakes a task that waits, and leaves word for one that runs.
+#[derive(Default)]
+struct Alarm {
+    state: AtomicU8,
+    task: AtomicWaker,
+}
+
+impl Wake for Alarm {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if self.state.swap(WOKEN, Ordering::AcqRel) == WAITING {
+            self.task.wake();
+        }
+    }
+}
+
+impl Task {
+    fn new(future: Pin<Box<dyn Future<Output = ()> + Send>>) -> Self {
+        let alarm = Arc::<Alarm>::default();
+        Self { future, waker: alarm.clone().into(), alarm }
+    }
+}
+
+impl Future for Task {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let Self { future, alarm, waker } = self.get_mut();
+        alarm.task.register(context.waker());
+        for _ in 0..2 {
+            // A swap, so that what a waker did before is seen.
+            alarm.state.swap(RUNNING, Ordering::AcqRel);
+            let polled = future.as_mut().poll(&mut Context::from_waker(waker));
+            if polled.is_ready() || alarm.state.swap(WAITING, Ordering::AcqRel) == RUNNING {
+                return polled;
+            }
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+}
+
+/// Tokio leaves a timer that is put off where it was, and wakes there to move it: after each packet that is acknowledged in time.
+#[derive(Debug)]
+struct Timer(Pin<Box<Sleep>>);
+
+impl AsyncTimer for Timer {
+    fn reset(mut self: Pin<&mut Self>, at: Instant) {
+        match at > self.0.deadline().into_std() + FAR {
+            true => self.0.set(sleep_until(at.into())),
+            false => self.0.as_mut().reset(at.into()),
+        }
+    }
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        Future::poll(self.0.as_mut(), context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{future::poll_fn, sync::atomic::AtomicUsize};
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Count(AtomicUsize);
+
+    impl Wake for Count {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn a_task_yields_only_the_second_time_and_loses_no_wake_up() {
+        // How often it wakes itself; then how often it runs, and how often the runtime is asked to come back.
+        for (mut yields, expect) in [(0, (1, 0)), (1, (2, 0)), (5, (2, 1))] {
+            let (polls, wakes) = (Arc::new(parking_lot::Mutex::new(Vec::new())), Arc::<Count>::default());
+            let seen = polls.clone();
+            let mut task = Task::new(Box::pin(poll_fn(move |context| {
+                seen.lock().push(context.waker().clone());
+                if yields > 0 {
+                    yields -= 1;
+                    context.waker().wake_by_ref();
+                }
+                Poll::Pending
+            })));
+            assert!(Pin::new(&mut task).poll(&mut Context::from_waker(&wakes.clone().into())).is_pending());
+            assert_eq!((polls.lock().len(), wakes.0.load(Ordering::Relaxed)), expect);
+            polls.lock()[0].wake_by_ref();
+            assert_eq!(wakes.0.load(Ordering::Relaxed), expect.1 + 1, "woken from outside");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timer_ends_when_it_was_last_told_to() {
+        for millis in [10, 200, 3000] {
+            let now = tokio::time::Instant::now();
+            let mut timer = Driver(Handle::current()).new_timer(now.into_std() + Duration::from_millis(100));
+            assert!(timer.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            timer.as_mut().reset(now.into_std() + Duration::from_millis(millis));
+            poll_fn(|context| timer.as_mut().poll(context)).await;
+            assert_eq!(now.elapsed(), Duration::from_millis(millis));
+        }
     }
 }
