@@ -91,7 +91,7 @@ async fn take(
         files.objects.lock().tell(at, objects)?;
         let figures = accounts::figures(&accounts, &pressures());
         let mut store = files.store.lock();
-        store.append(at, figures)?;
+        store.append(at, &figures)?;
         if let Some(limits) = limits {
             debug!(bytes = store.trim(limits), "history trimmed");
         }
@@ -106,10 +106,10 @@ fn limits(kept: Kept) -> Limits {
 }
 
 /// Seconds that something waited, of kernels that tell.
-fn pressures() -> Vec<(String, f64)> {
-    let read = |(file, row, name): &(&str, &str, &str)| {
+fn pressures() -> Vec<(&'static str, f64)> {
+    let read = |(file, row, name): &(&str, &str, &'static str)| {
         let text = std::fs::read_to_string(format!("/proc/pressure/{file}")).ok()?;
-        Some(((*name).to_owned(), waited(&text, row)?))
+        Some((*name, waited(&text, row)?))
     };
     PRESSURES.iter().filter_map(read).collect()
 }

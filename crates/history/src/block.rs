@@ -15,13 +15,16 @@ use crate::{
 /// Names and values, sorted by name; `__name__` is the figure's own.
 pub type Labels = Vec<(String, String)>;
 
+/// A figure of one moment: its [`Labels`] and its value.
+pub type Figure<'a> = (Vec<(&'a str, &'a str)>, f64);
+
 const MAGIC: &[u8; 8] = b"MESHFIG1";
 
 /// Bytes before the parts.
 pub(crate) const HEAD_BYTES: usize = 24;
 
 /// How much work goes into a part.
-pub(crate) const LEVEL: i32 = 3;
+const LEVEL: i32 = 3;
 
 /// Bytes of a part, whatever it was compressed to: a thousand pods' hour has a tenth.
 const PART_BYTES_MAX: u64 = 128 << 20;
@@ -45,6 +48,13 @@ pub struct Run {
     pub values: Vec<f64>,
 }
 
+impl Run {
+    /// The tick after its last value.
+    fn end(&self) -> usize {
+        self.first + self.values.len()
+    }
+}
+
 /// See the file's head.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Block {
@@ -55,11 +65,22 @@ pub struct Block {
 }
 
 impl Block {
-    /// The figures of one moment.
-    #[must_use]
-    pub fn of(at: i64, figures: Vec<(Labels, f64)>) -> Self {
-        let runs = figures.into_iter().map(|(labels, value)| Run { labels, first: 0, values: vec![value] });
-        Self { ticks: vec![at], runs: runs.collect() }
+    /// Appends the figures of a later moment, and returns the run of each. `order` is what the moment before returned: as long as the same figures
+    /// come, nothing is looked up.
+    pub fn push(&mut self, at: i64, figures: &[Figure<'_>], order: &[usize]) -> Vec<usize> {
+        let end = self.ticks.len();
+        self.ticks.push(at);
+        let places = self.places(figures.iter().map(|(labels, _)| &labels[..]), order, end);
+        let add = |((labels, value), place): (&Figure<'_>, Option<usize>)| {
+            // Of a figure that comes twice the second has a run of its own.
+            let place = place.filter(|at| self.runs[*at].end() == end).unwrap_or_else(|| {
+                self.runs.push(Run { labels: owned(labels), first: end, values: Vec::new() });
+                self.runs.len() - 1
+            });
+            self.runs[place].values.push(*value);
+            place
+        };
+        figures.iter().zip(places).map(add).collect()
     }
 
     /// Appends later figures; ticks that are not later are left out.
@@ -68,7 +89,7 @@ impl Block {
         let skipped = later.ticks.partition_point(|at| *at <= last);
         let before = self.ticks.len();
         self.ticks.extend_from_slice(&later.ticks[skipped..]);
-        let places = self.places(&later.runs, before);
+        let places = self.places(later.runs.iter().map(|run| &run.labels[..]), &[], before);
         for (mut run, place) in later.runs.into_iter().zip(places) {
             let surplus = skipped.saturating_sub(run.first).min(run.values.len());
             run.values.drain(..surplus);
@@ -81,24 +102,29 @@ impl Block {
         }
     }
 
-    /// For each later run the one that it may go on with. They come in the same order but where something came or went: then it is looked up.
-    fn places(&self, later: &[Run], end: usize) -> Vec<Option<usize>> {
-        let ends_here = |at: &usize| self.runs[*at].first + self.runs[*at].values.len() == end;
-        let open: Vec<usize> = (0..self.runs.len()).filter(ends_here).collect();
+    /// For each later figure the run that it may go on with. They come in this order but where something came or went: then it is looked up.
+    fn places<'a, T: AsRef<str> + 'a>(
+        &self,
+        later: impl Iterator<Item = &'a [(T, T)]>,
+        order: &[usize],
+        end: usize,
+    ) -> Vec<Option<usize>> {
+        let all = || (0..self.runs.len()).filter(|at| self.runs[*at].end() == end).collect();
+        let open: Vec<usize> = if order.is_empty() { all() } else { order.to_vec() };
         let (mut next, mut by_labels) = (0, None);
-        let place = |run: &Run| {
-            let is_next = open.get(next).is_some_and(|at| self.runs[*at].labels == run.labels);
+        let place = |labels: &[(T, T)]| {
+            let is_next = open.get(next).is_some_and(|at| borrowed(&self.runs[*at].labels).eq(borrowed(labels)));
             let found = if is_next {
                 Some(next)
             } else {
                 let known = |(place, at): (usize, &usize)| (&self.runs[*at].labels, place);
                 let all: &HashMap<_, _> = by_labels.get_or_insert_with(|| open.iter().enumerate().map(known).collect());
-                all.get(&run.labels).copied()
+                all.get(&owned(labels)).copied()
             };
             next = found.map_or(next, |found| found + 1);
             found.map(|found| open[found])
         };
-        later.iter().map(place).collect()
+        later.map(place).collect()
     }
 
     /// What is asked for of it.
@@ -107,7 +133,7 @@ impl Block {
         let ticks: Vec<usize> = (0..self.ticks.len()).filter(|at| choice.takes_time(self.ticks[*at])).collect();
         let mut chosen = Self { ticks: ticks.iter().map(|at| self.ticks[*at]).collect(), runs: Vec::new() };
         for run in self.runs.iter().filter(|run| choice.takes(&run.labels)) {
-            let end = run.first + run.values.len();
+            let end = run.end();
             let first = ticks.partition_point(|at| *at < run.first);
             let values: Vec<f64> =
                 ticks[first..].iter().take_while(|at| **at < end).map(|at| run.values[at - run.first]).collect();
@@ -122,34 +148,7 @@ impl Block {
     /// As bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let (mut index, mut data) = (Vec::new(), Vec::new());
-        write_number(self.ticks.len() as u64, &mut index);
-        let mut before = 0;
-        for at in &self.ticks {
-            write_number(folded(at - std::mem::replace(&mut before, *at)), &mut index);
-        }
-        write_number(self.runs.len() as u64, &mut index);
-        for run in &self.runs {
-            write_number(run.labels.len() as u64, &mut index);
-            for text in run.labels.iter().flat_map(|(name, value)| [name, value]) {
-                write_number(text.len() as u64, &mut index);
-                index.extend_from_slice(text.as_bytes());
-            }
-            let start = data.len();
-            write_values(&run.values, &mut data);
-            [run.first, run.values.len(), data.len() - start]
-                .iter()
-                .for_each(|one| write_number(*one as u64, &mut index));
-        }
-        // Into memory: there is nothing that could fail.
-        let parts = [index, data].map(|part| zstd::stream::encode_all(&part[..], LEVEL).unwrap_or_default());
-        let mut bytes = MAGIC.to_vec();
-        for part in &parts {
-            bytes.extend_from_slice(&u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes());
-            bytes.extend_from_slice(&crc32c::crc32c(part).to_le_bytes());
-        }
-        bytes.extend(parts.into_iter().flatten());
-        bytes
+        encode(&self.ticks, self.runs.iter().map(|run| (&run.labels[..], run.first, &run.values[..])))
     }
 
     /// Reads a block from the front of these bytes, all or only what is asked for; with its length.
@@ -171,6 +170,59 @@ impl Block {
         }
         Ok((choice.map_or_else(|| whole.clone(), |choice| whole.choose(choice)), length))
     }
+}
+
+fn borrowed<T: AsRef<str>>(labels: &[(T, T)]) -> impl Iterator<Item = (&str, &str)> {
+    labels.iter().map(|(name, value)| (name.as_ref(), value.as_ref()))
+}
+
+fn owned<T: AsRef<str>>(labels: &[(T, T)]) -> Labels {
+    borrowed(labels).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+/// The bytes of a block of one moment.
+pub(crate) fn encode_moment(at: i64, figures: &[Figure<'_>]) -> Vec<u8> {
+    encode(&[at], figures.iter().map(|(labels, value)| (&labels[..], 0, std::slice::from_ref(value))))
+}
+
+/// Of each run: its labels, the tick of its first value, its values.
+fn encode<'a, T: AsRef<str> + 'a>(
+    ticks: &[i64],
+    runs: impl ExactSizeIterator<Item = (&'a [(T, T)], usize, &'a [f64])>,
+) -> Vec<u8> {
+    let (mut index, mut data) = (Vec::new(), Vec::new());
+    write_number(ticks.len() as u64, &mut index);
+    let mut before = 0;
+    for at in ticks {
+        write_number(folded(at - std::mem::replace(&mut before, *at)), &mut index);
+    }
+    write_number(runs.len() as u64, &mut index);
+    for (labels, first, values) in runs {
+        write_number(labels.len() as u64, &mut index);
+        for text in borrowed(labels).flat_map(<[&str; 2]>::from) {
+            write_number(text.len() as u64, &mut index);
+            index.extend_from_slice(text.as_bytes());
+        }
+        let start = data.len();
+        write_values(values, &mut data);
+        [first, values.len(), data.len() - start].iter().for_each(|one| write_number(*one as u64, &mut index));
+    }
+    joined([&index, &data].map(|part| packed(part)))
+}
+
+fn joined(parts: [Vec<u8>; 2]) -> Vec<u8> {
+    let mut bytes = MAGIC.to_vec();
+    for part in &parts {
+        bytes.extend_from_slice(&u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes());
+        bytes.extend_from_slice(&crc32c::crc32c(part).to_le_bytes());
+    }
+    bytes.extend(parts.into_iter().flatten());
+    bytes
+}
+
+/// At once: for a stream of unknown length zstd takes and clears megabytes. Into memory, so there is nothing that could fail.
+pub(crate) fn packed(part: &[u8]) -> Vec<u8> {
+    zstd::bulk::compress(part, LEVEL).unwrap_or_default()
 }
 
 /// The two parts, as they were written, and where the block ends.
@@ -235,7 +287,7 @@ fn read_index(mut bytes: &[u8], choice: Option<&Choice>) -> Option<(Block, Vec<P
 #[cfg(test)]
 mod tests {
     use api::matcher::{Matcher, Operator};
-    use proptest::prelude::*;
+    use proptest::{collection::vec, prelude::*, sample::subsequence};
 
     use super::*;
     use crate::Question;
@@ -248,11 +300,11 @@ mod tests {
     fn sample() -> Block {
         let mut block = Block::default();
         for at in 1..=4 {
-            let mut figures = vec![(labels("a"), at as f64)];
+            let mut figures = vec![(vec![("__name__", "a")], at as f64)];
             if at != 2 {
-                figures.push((labels("b"), 7.0));
+                figures.push((vec![("__name__", "b")], 7.0));
             }
-            block.extend(Block::of(at * 1000, figures));
+            block.push(at * 1000, &figures, &[]);
         }
         block
     }
@@ -294,6 +346,17 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn what_is_held_is_what_a_restart_reads(moments in vec(subsequence(vec!["a", "b", "c", "d"], 0..=4).prop_shuffle(), 0..9)) {
+            let (mut held, mut read, mut order) = (Block::default(), Block::default(), Vec::new());
+            for (at, names) in (1..).zip(moments) {
+                let figures: Vec<Figure<'_>> = names.iter().map(|name| (vec![("__name__", *name)], at as f64)).collect();
+                order = held.push(at, &figures, &order);
+                read.extend(Block::decode(&encode_moment(at, &figures), None).expect("a block").0);
+            }
+            prop_assert_eq!(held, read);
+        }
+
         #[test]
         fn damage_is_seen(at in 0..100_usize, bit in 0..8_u8) {
             let mut bytes = sample().encode();

@@ -16,7 +16,7 @@ use std::{
 
 use crate::{
     Choice, Labels, Run,
-    block::{LEVEL, unpacked},
+    block::{packed, unpacked},
     numbers::{read_number, write_number},
     store::{FILE_BYTES_MAX, HOUR},
 };
@@ -123,7 +123,7 @@ fn seal(at: i64, anew: bool, changes: &[u8]) -> Vec<u8> {
     let mut body = at.to_le_bytes().to_vec();
     body.push(u8::from(anew));
     // Into memory: there is nothing that could fail.
-    body.extend(zstd::stream::encode_all(changes, LEVEL).unwrap_or_default());
+    body.extend(packed(changes));
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
     [&length.to_le_bytes()[..], &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
 }

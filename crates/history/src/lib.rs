@@ -10,7 +10,7 @@ mod journal;
 mod numbers;
 mod store;
 
-pub use block::{Block, DamagedError, Labels, Run};
+pub use block::{Block, DamagedError, Figure, Labels, Run};
 pub use choice::{Choice, Question};
 pub use journal::{Journal, Told};
 pub use store::{Limits, Part, Store};

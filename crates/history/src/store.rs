@@ -11,7 +11,8 @@ use std::{
 };
 
 use crate::{
-    Block, Choice, Labels,
+    Block, Choice, Figure,
+    block::encode_moment,
     journal::{self, JOURNAL},
 };
 
@@ -47,6 +48,8 @@ pub struct Store {
 struct Head {
     hour: i64,
     block: Block,
+    /// The run of each figure of the last moment.
+    order: Vec<usize>,
     log: File,
 }
 
@@ -63,7 +66,7 @@ impl Store {
             let mut log = OpenOptions::new().read(true).append(true).open(path)?;
             let (block, length) = replay(&mut log)?;
             log.set_len(length)?;
-            store.head = Some(Head { hour, block, log });
+            store.head = Some(Head { hour, block, order: Vec::new(), log });
         }
         Ok(store)
     }
@@ -72,7 +75,7 @@ impl Store {
     ///
     /// # Errors
     /// What the disk says; what was written before stays.
-    pub fn append(&mut self, at: i64, figures: Vec<(Labels, f64)>) -> io::Result<()> {
+    pub fn append(&mut self, at: i64, figures: &[Figure<'_>]) -> io::Result<()> {
         let hour = at.div_euclid(HOUR);
         if self.head.as_ref().is_some_and(|head| head.hour != hour) {
             self.close()?;
@@ -82,21 +85,20 @@ impl Store {
             none => {
                 let log =
                     OpenOptions::new().create(true).append(true).open(self.folder.join(format!("{hour}.{OPEN}")))?;
-                none.insert(Head { hour, block: Block::default(), log })
+                none.insert(Head { hour, block: Block::default(), order: Vec::new(), log })
             }
         };
         if head.block.ticks.last().is_some_and(|last| *last >= at) {
             // A clock that was put back: the next hour counts again.
             return Ok(());
         }
-        let block = Block::of(at, figures);
         let length = head.log.metadata()?.len();
-        let written = head.log.write_all(&block.encode()).and_then(|()| head.log.sync_data());
+        let written = head.log.write_all(&encode_moment(at, figures)).and_then(|()| head.log.sync_data());
         if written.is_err() {
             // Half a block would hide what comes after it.
             head.log.set_len(length)?;
         }
-        head.block.extend(block);
+        head.order = head.block.push(at, figures, &head.order);
         written
     }
 
@@ -207,13 +209,9 @@ mod tests {
     use super::*;
     use crate::{Journal, Question, Told};
 
-    fn labels() -> Labels {
-        vec![("__name__".into(), "a".into())]
-    }
-
     fn fill(store: &mut Store, minutes: std::ops::Range<i64>) {
         for minute in minutes {
-            store.append(minute * 60_000, vec![(labels(), minute as f64)]).expect("writes");
+            store.append(minute * 60_000, &[(vec![("__name__", "a")], minute as f64)]).expect("writes");
         }
     }
 
@@ -275,7 +273,7 @@ mod tests {
                 .append(hour * HOUR, true, &[Told { subject: "x".into(), figures: figures.clone() }])
                 .expect("tells");
             for minute in hour * 60..hour * 60 + 5 {
-                store.append(minute * 60_000, Vec::new()).expect("writes");
+                store.append(minute * 60_000, &[]).expect("writes");
             }
         }
         assert_eq!(values(&store), [7.0; 10]);

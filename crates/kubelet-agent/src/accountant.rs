@@ -1,7 +1,7 @@
 //! Draws up what this machine and its pods use. Main type: [`Accountant`].
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,6 +105,7 @@ impl Accountant {
                 pods.push(self.pod(&pod, containers).await);
             }
         }
+        self.add_usage(&mut pods).await;
         let disk = kubelet::node::Disk {
             bytes: machine.disk_bytes,
             bytes_free: machine.disk_bytes_free,
@@ -124,6 +125,7 @@ impl Accountant {
         })
     }
 
+    /// All but what its groups have used.
     async fn pod(&self, pod: &model::Pod, running: Vec<(runtime::Container, u32, Timestamp)>) -> Pod {
         let group = cgroup_parent(&self.kubelet.facts().cgroup_root, pod);
         let devices = match running.first() {
@@ -131,26 +133,20 @@ impl Accountant {
             _ => Vec::new(),
         };
         let started_at = running.iter().map(|(.., started_at)| *started_at).min().unwrap_or_default();
-        let (mut containers, is_alone) = (Vec::new(), running.len() == 1);
-        let usage = self.usage(&group).await.unwrap_or_default();
-        for (container, _, started_at) in running {
-            let group = group.join(container.id.as_str());
-            // In a kernel of the pod's own containers have no groups here: one that is alone used all.
-            let own = self.usage(&group).await.or_else(|| is_alone.then_some(usage));
-            containers.push(Container {
-                usage: own.unwrap_or_default(),
-                group: group.display().to_string(),
-                id: container.id.to_string(),
-                name: container.name,
-                image: container.image,
-                started_at,
-            });
-        }
+        let containers = running.into_iter().map(|(container, _, started_at)| Container {
+            usage: Usage::default(),
+            group: group.join(container.id.as_str()).display().to_string(),
+            id: container.id.to_string(),
+            name: container.name,
+            image: container.image,
+            started_at,
+        });
+        let containers = containers.collect();
         Pod {
             namespace: pod.metadata.namespace.clone(),
             name: pod.metadata.name.clone(),
             uid: pod.metadata.uid.clone(),
-            usage,
+            usage: Usage::default(),
             group: group.display().to_string(),
             claims: self.claims(pod).await,
             started_at,
@@ -159,9 +155,17 @@ impl Accountant {
         }
     }
 
-    /// `None` for one that ended meanwhile.
-    async fn usage(&self, group: &Path) -> Option<Usage> {
-        self.kubelet.runtime.usage(group).await.ok().flatten().map(convert::usage)
+    /// What ended meanwhile has used nothing.
+    async fn add_usage(&self, pods: &mut [Pod]) {
+        let groups = pods.iter().flat_map(|pod| pod.containers.iter().map(|one| &one.group).chain([&pod.group]));
+        let used = self.kubelet.runtime.usage(groups.map(PathBuf::from).collect()).await.unwrap_or_default();
+        let of = |group: &str| used.get(Path::new(group)).copied().map(convert::usage);
+        for pod in pods {
+            pod.usage = of(&pod.group).unwrap_or_default();
+            // In a kernel of the pod's own containers have no groups here: one that is alone used all.
+            let otherwise = if pod.containers.len() == 1 { pod.usage } else { Usage::default() };
+            pod.containers.iter_mut().for_each(|one| one.usage = of(&one.group).unwrap_or(otherwise));
+        }
     }
 
     async fn claims(&self, pod: &model::Pod) -> Vec<Claim> {

@@ -149,13 +149,11 @@ impl Evictor {
 
     async fn memory_load(&self, pod: &Pod) -> (i64, BTreeMap<String, i64>) {
         let group = cgroup_parent(&self.kubelet.facts().cgroup_root, pod);
-        let of =
-            async |group: &Path| self.kubelet.runtime.usage(group).await.ok().flatten().unwrap_or_default().working_set;
-        let mut containers = BTreeMap::new();
-        for (name, id) in self.newest(&pod.metadata.uid) {
-            containers.insert(name, of(&group.join(id)).await);
-        }
-        (of(&group).await, containers)
+        let containers = self.newest(&pod.metadata.uid);
+        let groups = containers.values().map(|id| group.join(id)).chain([group.clone()]).collect();
+        let used = self.kubelet.runtime.usage(groups).await.unwrap_or_default();
+        let of = |group: &Path| used.get(group).map_or(0, |usage| usage.working_set);
+        (of(&group), containers.into_iter().map(|(name, id)| (name, of(&group.join(id)))).collect())
     }
 
     /// Ids of the newest containers of a pod, by name.

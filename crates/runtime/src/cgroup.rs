@@ -6,7 +6,8 @@ pub(crate) mod huge_pages;
 
 use std::{
     borrow::Cow,
-    fs, io,
+    fs,
+    io::{self, Read},
     path::{Path, PathBuf},
     thread,
     time::{Duration, Instant},
@@ -38,6 +39,9 @@ const END_LIMIT: Duration = Duration::from_secs(10);
 
 /// Between two tries to remove a group.
 const END_PERIOD: Duration = Duration::from_millis(5);
+
+/// Bytes of a file of counts that are read: `memory.stat`, the longest, has a quarter of them.
+const COUNTS_BYTES_MAX: usize = 8192;
 
 /// Said of a file that a group does not have.
 const EPERM: i32 = 1;
@@ -93,7 +97,6 @@ impl Cgroups {
     /// What a group has used; `None` where that is not known.
     pub(crate) fn usage(&self, group: &Path) -> Option<GroupUsage> {
         let group = relative(group);
-        let read = |path: PathBuf| fs::read_to_string(path).unwrap_or_default();
         let files = match self {
             Self::Unified(root) => Files {
                 cpu: read(root.join(group).join("cpu.stat")),
@@ -184,6 +187,13 @@ impl Cgroups {
         }
         Ok(())
     }
+}
+
+/// A file of counts; empty where there is none. The kernel tells no size of these, and gives all that fits in one read.
+fn read(path: PathBuf) -> String {
+    let mut bytes = [0; COUNTS_BYTES_MAX];
+    let length = fs::File::open(path).and_then(|mut file| file.read(&mut bytes)).unwrap_or(0);
+    String::from_utf8_lossy(&bytes[..length]).into_owned()
 }
 
 /// Files and what is written to them, in order.

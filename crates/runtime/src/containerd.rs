@@ -343,9 +343,10 @@ impl ContainerRuntime for Containerd {
         sandbox::blocking("bound a control group", move || cgroups.bound(&group, &resources)).await
     }
 
-    async fn usage(&self, group: &Path) -> Result<Option<GroupUsage>, RuntimeError> {
-        let (cgroups, group) = (self.shared.cgroups.clone(), group.to_owned());
-        sandbox::blocking("read a control group", move || Ok(cgroups.usage(&group))).await
+    async fn usage(&self, groups: Vec<PathBuf>) -> Result<BTreeMap<PathBuf, GroupUsage>, RuntimeError> {
+        let cgroups = self.shared.cgroups.clone();
+        let of = move |group: PathBuf| cgroups.usage(&group).map(|usage| (group, usage));
+        sandbox::blocking("read control groups", move || Ok(groups.into_iter().filter_map(of).collect())).await
     }
 
     async fn mount_image(

@@ -129,9 +129,9 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
         Ok(())
     }
 
-    /// What a control group has used; `None` where that is not known.
-    async fn usage(&self, _group: &Path) -> Result<Option<GroupUsage>, RuntimeError> {
-        Ok(None)
+    /// What these control groups have used, but for those of which that is not known.
+    async fn usage(&self, _groups: Vec<PathBuf>) -> Result<BTreeMap<PathBuf, GroupUsage>, RuntimeError> {
+        Ok(BTreeMap::new())
     }
 
     /// The folder that images are in; `None` where there is none.

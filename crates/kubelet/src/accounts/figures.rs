@@ -11,7 +11,7 @@ use super::{
 use crate::node::Disk;
 
 /// Names and values, sorted by name, and the value.
-pub type Figure = (Vec<(String, String)>, f64);
+pub type Figure<'a> = (Vec<(&'a str, &'a str)>, f64);
 
 /// CPU time is kept to the thousandth of a second: it takes a third of the space.
 const MILLIS: f64 = 1000.0;
@@ -22,15 +22,15 @@ const PATHS: [&str; 2] = ["/metrics", "/metrics/cadvisor"];
 
 /// What is to be kept; `machine`: more of the machine's own, by name.
 #[must_use]
-pub fn figures(accounts: &Accounts, machine: &[(String, f64)]) -> Vec<Figure> {
+pub fn figures<'a>(accounts: &'a Accounts, machine: &[(&'a str, f64)]) -> Vec<Figure<'a>> {
     let mut figures = Vec::new();
-    let mut add = |name: &str, labels: &[(&str, &str)], value: f64| {
+    let mut add = |name: &'a str, labels: &[(&'a str, &'a str)], value: f64| {
         let place = [("__name__", name), ("instance", &accounts.node), ("node", &accounts.node)];
         let is_own = name.starts_with("kubelet_") || name == "up";
         let job = [JOB, ("metrics_path", PATHS[usize::from(!is_own)])];
-        let all = place.into_iter().chain(job).chain(labels.iter().copied().filter(|(_, value)| !value.is_empty()));
-        let mut all: Vec<(String, String)> = all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        all.sort();
+        let mut all = [&place, &job[..], labels].concat();
+        all.retain(|(_, value)| !value.is_empty());
+        all.sort_unstable();
         figures.push((all, (value * MILLIS).round() / MILLIS));
     };
     for (name, _, _, value) in GROUPS {
@@ -74,7 +74,7 @@ pub fn figures(accounts: &Accounts, machine: &[(String, f64)]) -> Vec<Figure> {
     add("kubelet_running_pods", &[], accounts.pods.len() as f64);
     let containers: usize = accounts.pods.iter().map(|pod| pod.containers.len()).sum();
     add("kubelet_running_containers", &[("container_state", "running")], containers as f64);
-    let mut disk = |mount: &str, disk: &Disk| {
+    let mut disk = |mount: &'a str, disk: &Disk| {
         add("node_filesystem_size_bytes", &[("mountpoint", mount)], disk.bytes as f64);
         add("node_filesystem_avail_bytes", &[("mountpoint", mount)], disk.bytes_free as f64);
     };

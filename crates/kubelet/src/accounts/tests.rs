@@ -132,13 +132,10 @@ fn the_api_is_told_how_busy_a_pod_is() {
 
 #[test]
 fn figures_have_the_labels_that_dashboards_ask_for() {
-    let figures = figures(&accounts(10, 2_500_400_000), &[("node_pressure_cpu_waiting_seconds_total".into(), 1.5)]);
+    let accounts = accounts(10, 2_500_400_000);
+    let figures = figures(&accounts, &[("node_pressure_cpu_waiting_seconds_total", 1.5)]);
     let value = |wanted: &[(&str, &str)]| {
-        let has = |labels: &[(String, String)]| {
-            wanted
-                .iter()
-                .all(|(name, value)| labels.iter().any(|one| (one.0.as_str(), one.1.as_str()) == (name, value)))
-        };
+        let has = |labels: &[(&str, &str)]| wanted.iter().all(|label| labels.contains(label));
         let found: Vec<f64> = figures.iter().filter(|(labels, _)| has(labels)).map(|(_, value)| *value).collect();
         assert_eq!(found.len(), 1, "{wanted:?}");
         found[0]

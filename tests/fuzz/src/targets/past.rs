@@ -7,9 +7,9 @@ use super::{text, texts};
 use crate::Target;
 
 fn block() -> Block {
-    let labels = || vec![("__name__".to_owned(), "a".to_owned()), ("pod".to_owned(), "b".to_owned())];
+    let labels = || vec![("__name__", "a"), ("pod", "b")];
     let mut block = Block::default();
-    (1..9).for_each(|at| block.extend(Block::of(at, vec![(labels(), at as f64), (Vec::new(), 0.5)])));
+    (1..9).for_each(|at| _ = block.push(at, &[(labels(), at as f64), (Vec::new(), 0.5)], &[]));
     block
 }
 
