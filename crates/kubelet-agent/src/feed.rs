@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::meta;
+use api::{condition, kinds::read::items, meta};
 use futures::StreamExt;
 use kubelet::resources;
 use runtime::{ContainerEvent, ContainerId, RuntimeError};
+use serde_json::Value;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::{debug, info, warn};
 
@@ -17,8 +18,11 @@ use super::network::told;
 use super::{Uid, convert, devices, host_facts};
 use node_api::Key;
 
-/// Everything is listed and every pod is woken so often although nothing was heard: repairs whatever was lost.
+/// Everything is listed and pods are woken so often although nothing was heard: repairs whatever was lost.
 const RESYNC: Duration = Duration::from_secs(60);
+
+/// A pod that runs as it should takes part in one of so many of these.
+const SETTLED_ROUNDS: u32 = 5;
 
 /// News of the runtime that come this close together are one listing.
 const GATHER: Duration = Duration::from_millis(10);
@@ -91,6 +95,23 @@ async fn follow_imports(kubelet: &KubeletContext) {
 
 /// Wakes every pod that is known anywhere.
 pub fn wake_all(kubelet: &KubeletContext) {
+    known(kubelet).iter().for_each(|uid| kubelet.wake(uid));
+}
+
+/// Wakes those that may wait for something which wakes nobody: room for a resize, an image that another program brings.
+fn wake_unsettled(kubelet: &KubeletContext) {
+    let mut uids = known(kubelet);
+    kubelet.pods.list().iter().filter(|pod| is_settled(pod)).for_each(|pod| _ = uids.remove(meta::uid(pod)));
+    uids.iter().for_each(|uid| kubelet.wake(uid));
+}
+
+fn is_settled(pod: &Value) -> bool {
+    let is_resized = ["PodResizePending", "PodResizeInProgress"].iter().any(|sort| condition::holds(pod, sort));
+    let is_debugged = !items(pod, "/spec/ephemeralContainers").is_empty();
+    condition::holds(pod, "Ready") && !is_resized && !is_debugged && !meta::is_being_deleted(pod)
+}
+
+fn known(kubelet: &KubeletContext) -> BTreeSet<Uid> {
     let mut uids: BTreeSet<Uid> = kubelet.pods.list().iter().map(|pod| meta::uid(pod).to_owned()).collect();
     uids.extend(kubelet.last_known.uids());
     uids.extend(kubelet.cache.pods().into_iter().map(|pod| pod.uid));
@@ -100,7 +121,7 @@ pub fn wake_all(kubelet: &KubeletContext) {
     if let Some(network) = kubelet.network.borrow().clone() {
         uids.extend(network.attached().into_iter().map(|(uid, _)| uid));
     }
-    uids.iter().for_each(|uid| kubelet.wake(uid));
+    uids
 }
 
 async fn follow_runtime(kubelet: &KubeletContext) {
@@ -193,11 +214,15 @@ async fn follow_classes(kubelet: &KubeletContext) {
 async fn resync(kubelet: &KubeletContext) {
     let mut ticks = interval(RESYNC);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
+    for round in (0..SETTLED_ROUNDS).cycle() {
         ticks.tick().await;
         // The cache tells of a runtime that is silent.
         let _ = list(kubelet, Scope::All).await;
-        wake_all(kubelet);
+        if round == 0 {
+            wake_all(kubelet)
+        } else {
+            wake_unsettled(kubelet)
+        }
         if let Some(gone) = super::cleanup::logs(kubelet) {
             super::kept_logs::put_away(kubelet, gone).await;
         }
@@ -223,5 +248,26 @@ async fn save(kubelet: &Arc<KubeletContext>) {
             () = kubelet.references.changed() => {}
         }
         tokio::time::sleep(SAVE_PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_ready_pod_that_waits_for_nothing_is_settled() {
+        let pod = |holding: &[&str]| {
+            let conditions: Value = holding.iter().map(|sort| json!({ "type": sort, "status": "True" })).collect();
+            json!({ "status": { "conditions": conditions } })
+        };
+        let mut ready = [(); 2].map(|()| pod(&["Ready"]));
+        assert!(is_settled(&ready[0]));
+        ready[0]["metadata"] = json!({ "deletionTimestamp": "2026-01-01T00:00:00Z" });
+        ready[1]["spec"] = json!({ "ephemeralContainers": [{ "name": "debugger" }] });
+        let others = [pod(&[]), pod(&["Ready", "PodResizePending"]), pod(&["Ready", "PodResizeInProgress"])];
+        ready.iter().chain(&others).for_each(|pod| assert!(!is_settled(pod), "{pod}"));
     }
 }
