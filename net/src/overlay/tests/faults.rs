@@ -8,8 +8,10 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use nix::sys::socket::{setsockopt, sockopt};
 
 use super::*;
+use crate::cipher::Kind;
 
 /// One packet of so many is lost, comes twice, or comes after so many others.
 const LOST: usize = 97;
@@ -166,17 +168,20 @@ fn an_answer_finds_a_peer_that_has_just_moved() {
 
 #[test]
 fn what_is_sealed_for_the_process_before_is_not_held_against_the_kernel() {
-    let Some([a, mut b]) = connected([1414, 1414]) else { return };
-    let _flood = Flood::start(&a, &b);
-    // As when it is killed: nobody hears a goodbye.
-    b.machine.set_link("up0", false);
-    b.lose();
-    b.machine.set_link("up0", true);
-    b.machine.route("up0", "192.0.2.1");
-    b.start();
-    b.await_path(a.id(), PathState::Alive);
+    const TIMES: u64 = 8;
+    const JOINED: usize = 4;
+    let Some([a, b]) = connected([1414, 1414]) else { return };
+    let socket = a.machine.run(|| UdpSocket::bind("0.0.0.0:0").unwrap());
+    setsockopt(&socket, sockopt::UdpGsoSegment, &100).unwrap();
+    let mut under_unknown_key = [0; 100];
+    under_unknown_key[..4].copy_from_slice(&[Kind::Packet as u8, 0xab, 0xcd, 0xef]);
+    for _ in 0..TIMES {
+        socket.send_to(&under_unknown_key.repeat(JOINED), b.as_peer().addresses[0]).unwrap();
+    }
+    // It comes to the same socket, after them.
+    assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 100), Some(a.addresses()[0]));
     let counters = b.overlay().counters();
-    eprintln!("{} packets were for the process before", count(&counters.unsealed));
+    assert!(count(&counters.unsealed) >= TIMES * JOINED as u64, "they came");
     assert_eq!(count(&counters.forged), 0);
 }
 
