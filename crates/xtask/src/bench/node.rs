@@ -44,6 +44,8 @@ pub(crate) struct Node {
     number: u16,
     mesh: PathBuf,
     folder: PathBuf,
+    /// The file that makes its disk slow.
+    hooks: Option<PathBuf>,
     child: Option<Child>,
 }
 
@@ -56,8 +58,19 @@ impl Node {
             number,
             mesh: mesh.into(),
             folder: folder.into(),
+            hooks: None,
             child: None,
         }
+    }
+
+    /// The same, of which each sync takes so much longer.
+    ///
+    /// # Errors
+    /// Where that cannot be written down for it.
+    pub(crate) fn slowed(self, by: Duration) -> Result<Self> {
+        let hooks = self.data_dir().with_extension("hooks");
+        std::fs::write(&hooks, serde_json::json!({ "diskDelayMillis": by.as_millis() }).to_string())?;
+        Ok(Self { hooks: Some(hooks), ..self })
     }
 
     fn data_dir(&self) -> PathBuf {
@@ -83,6 +96,9 @@ impl Node {
         command.args(["--name", &self.name, "--listen", &format!("127.0.0.1:{}", PORTS.0 + self.number)]);
         command.args(["--no-pods", "--api-listen", &format!("127.0.0.1:{}", PORTS.1 + self.number), "--data-dir"]);
         command.arg(self.data_dir()).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        if let Some(hooks) = &self.hooks {
+            command.arg("--chaos-hooks").arg(hooks);
+        }
         for (variable, _) in std::env::vars().filter(|(name, _)| name.starts_with("MESH_")) {
             command.env_remove(variable);
         }

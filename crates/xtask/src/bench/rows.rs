@@ -72,6 +72,7 @@ pub(crate) const ROWS: &[Row] = &[
     time("pod-stream", "the same, ten a second", None, |lab| pods::run(lab, "pods-stream")),
     time("ctr", "ctr run of the same image", None, pods::ctr),
     time("failover", "leader killed to next write", None, times::failover),
+    time("failover-slow", "the same, each sync 26 ms slower", None, times::failover_slowly),
     time("dead-machine", "power lost to out of Services", None, death::run),
     own("net-pods", "pod to pod on another node, TCP", TRAFFIC, |lab| traffic::on(lab, Way::Pods)),
     own("net-wireguard", "the same by wireguard-go, node to node", TRAFFIC, |lab| traffic::on(lab, Way::WireGuard)),

@@ -23,6 +23,9 @@ const JOINERS: u16 = 2;
 /// Most kills for a repeat: kills are what percentiles are wanted of.
 const KILLS: u16 = 4;
 
+/// What a slow disk adds to each sync.
+const SLOW_SYNC: Duration = Duration::from_millis(26);
+
 /// Writes before a kill.
 const WRITES: u32 = 20;
 
@@ -67,7 +70,16 @@ pub(crate) fn joined(lab: &mut Lab) -> Result<Measured> {
 
 /// The leader of three is killed, and another node asked to write.
 pub(crate) fn failover(lab: &mut Lab) -> Result<Measured> {
-    let mut nodes = voters(lab)?;
+    kill_leaders(lab, voters(lab)?)
+}
+
+/// The same where every sync is as slow as the slowest of a hundred on a virtual machine's disk.
+pub(crate) fn failover_slowly(lab: &mut Lab) -> Result<Measured> {
+    let nodes = spares(lab).map(|node| node.slowed(SLOW_SYNC)).collect::<Result<_>>()?;
+    kill_leaders(lab, cluster(nodes)?)
+}
+
+fn kill_leaders(lab: &Lab, mut nodes: Vec<Node>) -> Result<Measured> {
     let measured = repeat(lab.repeats * KILLS, || Ok(vec![gap(lab, &mut nodes)?]))?;
     nodes.into_iter().try_for_each(Node::wipe)?;
     Ok(measured)
@@ -75,7 +87,14 @@ pub(crate) fn failover(lab: &mut Lab) -> Result<Measured> {
 
 /// A new cluster of three that vote.
 pub(super) fn voters(lab: &Lab) -> Result<Vec<Node>> {
-    let mut nodes: Vec<Node> = (FIRST..FIRST + VOTERS).map(|number| lab.spare(number)).collect();
+    cluster(spares(lab).collect())
+}
+
+fn spares(lab: &Lab) -> impl Iterator<Item = Node> {
+    (FIRST..FIRST + VOTERS).map(|number| lab.spare(number))
+}
+
+fn cluster(mut nodes: Vec<Node>) -> Result<Vec<Node>> {
     start(&mut nodes[0], None)?;
     let line = nodes[0].ask(&["token", "create"])?;
     for node in &mut nodes[1..] {
