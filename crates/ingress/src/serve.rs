@@ -46,6 +46,11 @@ const STREAMS_MAX: u32 = 128;
 /// Wait after the kernel could not accept: it has no descriptors left.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// A client's connection, with TLS or without.
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for T {}
+
 /// One port.
 pub(crate) struct Server {
     pub(crate) state: Arc<State>,
@@ -122,30 +127,34 @@ impl Server {
         };
         match &self.tls {
             None => self.serve(stream, client).await,
-            Some(_) if self.state.table.load().passes(self.port) => self.pass_or_serve(stream, client).await,
-            Some(tls) => match timeout(PATIENCE, tls.accept(stream)).await {
-                Ok(Ok(stream)) => self.serve(stream, client).await,
-                Ok(Err(error)) => debug!(%error, "no TLS"),
-                Err(_) => debug!("no TLS in time"),
-            },
+            Some(tls) if self.state.table.load().passes(self.port) => self.pass_or_terminate(tls, stream, client).await,
+            Some(tls) => self.terminate(tls, stream, client).await,
         }
     }
 
     /// Where some TLS ends at a backend, the client's first words tell which.
-    async fn pass_or_serve(&self, stream: TcpStream, client: Client) {
+    async fn pass_or_terminate(&self, tls: &TlsAcceptor, stream: TcpStream, client: Client) {
         let Ok(Ok((stream, host))) = timeout(PATIENCE, stream::hello(stream)).await else { return };
         let rule = self.state.table.load().stream(self.port, &host);
-        match (rule, &self.tls) {
-            (Some(rule), _) => stream::pass(&self.state, &rule, stream).await,
-            (None, Some(tls)) => match timeout(PATIENCE, tls.accept(stream)).await {
-                Ok(Ok(stream)) => self.serve(stream, client).await,
-                _ => debug!("no TLS"),
-            },
-            (None, None) => {}
+        match rule {
+            Some(rule) => stream::pass(&self.state, &rule, stream).await,
+            None => self.terminate(tls, stream, client).await,
         }
     }
 
-    async fn serve(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, client: Client) {
+    /// A port that only passes TLS on shows no certificate: the connection is closed.
+    async fn terminate(&self, tls: &TlsAcceptor, stream: impl Stream, client: Client) {
+        if !self.state.table.load().terminates(self.port) {
+            return;
+        }
+        match timeout(PATIENCE, tls.accept(stream)).await {
+            Ok(Ok(stream)) => self.serve(stream, client).await,
+            Ok(Err(error)) => debug!(%error, "no TLS"),
+            Err(_) => debug!("no TLS in time"),
+        }
+    }
+
+    async fn serve(&self, stream: impl Stream, client: Client) {
         let activity = Arc::new(Activity::new());
         let (state, busy) = (self.state.clone(), activity.clone());
         let service = service_fn(move |request: Request<Incoming>| {

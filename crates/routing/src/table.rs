@@ -168,6 +168,12 @@ impl Table {
         self.ports.get(&port).is_some_and(|port| !port.streams.is_empty())
     }
 
+    /// Whether TLS at this port may end here.
+    #[must_use]
+    pub fn terminates(&self, port: u16) -> bool {
+        self.ports.get(&port).is_some_and(|port| port.protocols.contains(&Protocol::Https))
+    }
+
     /// The rule for TLS that a client wants with this host, where it ends at a backend.
     #[must_use]
     pub fn stream(&self, port: u16, host: &str) -> Option<Arc<Rule>> {

@@ -178,3 +178,15 @@ async fn tls_passes_to_the_backend_of_its_host_beside_what_ends_here() {
     let _ = stream.read_to_string(&mut answer).await;
     assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
 }
+
+#[tokio::test]
+async fn a_port_that_only_passes_tls_on_closes_for_other_hosts() {
+    let ((address, _), port) = (secure("a.test").await, free().await);
+    let listeners = json!([{ "name": "a", "port": port, "protocol": "TLS", "tls": { "mode": "Passthrough" } }]);
+    let spec = json!({ "hostnames": ["a.test"], "rules": [{ "backendRefs": [{ "name": "own", "port": 80 }] }] });
+    let _proxy = serve(listeners, "TLSRoute", spec, &[("own", &[address])]).await;
+    for (name, expect) in [("a.test", true), ("b.test", false)] {
+        let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        assert_eq!(pool::tls::connect_to(name.try_into().unwrap(), stream).await.is_ok(), expect, "{name}");
+    }
+}

@@ -178,6 +178,7 @@ impl Listener {
             Protocol::Passthrough if !ends_here => {}
             Protocol::Http => {}
             _ => {
+                listener.kinds.clear();
                 listener.refused =
                     Some(("UnsupportedValue", "this protocol is not served with this mode of TLS".into()))
             }

@@ -129,7 +129,7 @@ fn listeners_are_judged_one_by_one() {
             json!({ "protocol": "TLS", "tls": { "mode": "Terminate" } }),
             "False/UnsupportedValue",
             "True/ResolvedRefs",
-            1,
+            0,
         ),
         (json!({ "protocol": "TLS", "tls": { "mode": "Passthrough" } }), "True/Accepted", "True/ResolvedRefs", 1),
         (json!({ "allowedRoutes": { "kinds": [{ "kind": "Odd" }] } }), "True/Accepted", "False/InvalidRouteKinds", 0),
