@@ -5,6 +5,7 @@
 
 mod exchange;
 mod redirect;
+mod retry;
 mod upgrade;
 
 use std::net::IpAddr;
@@ -187,7 +188,7 @@ impl Asking<'_> {
         let body = body.boxed_unsync();
         let sent =
             exchange::Sent { head, body, host, trailers, upgrade: upgrade.as_ref().map(|(name, _)| name.clone()) };
-        let response = self.exchange(backend, sent).await?;
+        let response = self.retrying(backend, sent).await?;
         Ok(self.relay(backend, response, upgrade.map(|(_, client)| client)))
     }
 

@@ -105,6 +105,21 @@ pub struct Rule {
     pub backend_timeout: Option<u64>,
     /// Largest body of a request, in bytes.
     pub body_limit: Option<u64>,
+    /// When a backend is asked again although it got the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry: Option<Retry>,
+}
+
+/// When a backend is asked again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Retry {
+    /// After answers with these statuses, besides those that do not come.
+    pub codes: Vec<u16>,
+    /// So often at most, besides the first time.
+    pub attempts: u64,
+    /// Least time between two, in milliseconds.
+    pub backoff: u64,
 }
 
 /// Whether a request in the clear is sent to HTTPS.
@@ -303,6 +318,9 @@ mod tests {
         assert_eq!(serde_json::to_string(&read).expect("JSON"), sample);
         let challenge = r#"{"challenge":"t"}"#;
         assert_eq!(serde_json::from_str::<Filter>(challenge).expect("the sample"), Filter::Challenge("t".into()));
+        let retry = r#"{"codes":[503],"attempts":2,"backoff":25}"#;
+        let expect = Retry { codes: vec![503], attempts: 2, backoff: 25 };
+        assert_eq!(serde_json::from_str::<Retry>(retry).expect("the sample"), expect);
         let later: Source = serde_json::from_str(r#"{"needs":9,"later":1,"routes":[{}]}"#).expect("a later release's");
         assert!(later.needs > LEVEL);
     }

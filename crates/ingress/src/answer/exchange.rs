@@ -29,7 +29,7 @@ const NOBODY: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "no backend is 
 const BROKEN: Refusal = Refusal(StatusCode::BAD_GATEWAY, "the backend did not answer");
 
 /// Methods that may be asked again (RFC 9110, section 9.2.2).
-const IDEMPOTENT: [Method; 6] =
+pub(super) const IDEMPOTENT: [Method; 6] =
     [Method::GET, Method::HEAD, Method::OPTIONS, Method::TRACE, Method::PUT, Method::DELETE];
 
 /// A request on its way.
@@ -138,7 +138,7 @@ enum Unanswered {
 }
 
 /// What the client is told of an error.
-fn refusal(error: &Error) -> Refusal {
+pub(super) fn refusal(error: &Error) -> Refusal {
     let causes = std::iter::successors(Some(&**error as &(dyn std::error::Error + 'static)), |error| error.source());
     for cause in causes {
         if cause.is::<TooLarge>() {

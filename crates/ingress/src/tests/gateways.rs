@@ -7,6 +7,8 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
+mod filters;
+
 /// Objects by plural and name, all in the namespace `d`.
 struct Objects(Vec<(&'static str, &'static str, Arc<Value>)>);
 

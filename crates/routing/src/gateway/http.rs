@@ -8,12 +8,15 @@ use super::attach::Read;
 use super::judge::Looking;
 use super::reference::{self, From};
 use crate::source::{
-    Backend, Filter, HeaderChange, Match, Mirror, PathChange, PathMatch, Port, Redirect, Rewrite, Rule, Speaks,
+    Backend, Filter, HeaderChange, Match, Mirror, PathChange, PathMatch, Port, Redirect, Retry, Rewrite, Rule, Speaks,
     ValueMatch,
 };
 
 /// A million: what shares of requests are counted in.
 const MILLION: u64 = 1_000_000;
+
+/// Time between two attempts unless a rule says, in milliseconds: as Envoy.
+const BACKOFF: u64 = 25;
 
 /// What a route's rules refer to.
 pub(super) struct Reader<'a> {
@@ -52,6 +55,7 @@ impl Reader<'_> {
             backends: items(rule, "/backendRefs").iter().map(|backend| self.backend(backend)).collect(),
             request_timeout: timeout("request"),
             backend_timeout: timeout("backendRequest"),
+            retry: rule.get("retry").map(retry),
             ..Rule::default()
         }
     }
@@ -156,6 +160,14 @@ fn redirect(to: &Value) -> Redirect {
         port: number("port"),
         path: path_change(to),
         status: number("statusCode").unwrap_or(302),
+    }
+}
+
+fn retry(retry: &Value) -> Retry {
+    Retry {
+        codes: items(retry, "/codes").iter().filter_map(|code| code.as_u64()?.try_into().ok()).collect(),
+        attempts: retry.get("attempts").and_then(Value::as_u64).unwrap_or(1),
+        backoff: duration(text(retry, "/backoff")).unwrap_or(BACKOFF),
     }
 }
 
