@@ -3,6 +3,7 @@
 //! Statuses are those that others give: 404 without a rule, 403 for a client that may not, 413 for a body that is too large, 500 for a
 //! backend that is none, 502 where it broke off, 503 where no endpoint is ready, 504 where it took too long.
 
+mod cors;
 mod exchange;
 mod redirect;
 mod retry;
@@ -25,6 +26,7 @@ use tokio::time::timeout;
 
 use crate::body::{Body, Passing, text};
 use crate::{State, headers};
+use cors::Grant;
 
 /// Who asks, and where.
 #[derive(Clone, Debug)]
@@ -83,14 +85,16 @@ async fn handle(state: &Arc<State>, client: &Client, request: Request<Incoming>)
     if to_https {
         return Ok(redirect::to_https(&host, request.uri()));
     }
-    if let Some(answer) = own(&rule.filters, client, &host, request.uri(), &found) {
+    let asking = Asking { state, client, found: &found, host: authority };
+    let grant = Grant::of(&rule.filters, &request);
+    if let Some(answer) = grant.as_ref().and_then(Grant::preflight) {
         return Ok(answer);
     }
-    let asking = Asking { state, client, found: &found, host: authority };
-    match rule.request_timeout.filter(|limit| *limit > 0).map(Duration::from_millis) {
-        None => asking.ask(request).await,
-        Some(limit) => timeout(limit, asking.ask(request)).await.unwrap_or(Err(LATE)),
-    }
+    let answer = match own(&rule.filters, client, &host, request.uri(), &found) {
+        Some(answer) => answer,
+        None => asking.ask_in_time(request).await.unwrap_or_else(Response::from),
+    };
+    Ok(grant.iter().fold(answer, |answer, grant| grant.apply(answer)))
 }
 
 /// The answer where a filter has one, so that nobody is asked.
@@ -140,7 +144,15 @@ struct Asking<'a> {
 }
 
 impl Asking<'_> {
-    async fn ask(&self, mut request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
+    async fn ask_in_time(&self, request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
+        match self.found.rule.request_timeout.filter(|limit| *limit > 0).map(Duration::from_millis) {
+            None => self.ask(request).await,
+            Some(limit) => timeout(limit, self.ask(request)).await.unwrap_or(Err(LATE)),
+        }
+    }
+
+    /// Chooses a backend, whose own filters may have the answer.
+    async fn ask(&self, request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
         let rule = &self.found.rule;
         let backend = rule
             .choose(|total| rand::random_range(0..total))
@@ -149,9 +161,19 @@ impl Asking<'_> {
             return Err(Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the backend is not there"));
         }
         let host = host::of_authority(self.host.to_str().unwrap_or_default());
-        if let Some(answer) = own(&backend.filters, self.client, &host, request.uri(), self.found) {
+        let grant = Grant::of(&backend.filters, &request);
+        if let Some(answer) = grant.as_ref().and_then(Grant::preflight) {
             return Ok(answer);
         }
+        let answer = match own(&backend.filters, self.client, &host, request.uri(), self.found) {
+            Some(answer) => answer,
+            None => self.forward(backend, request).await.unwrap_or_else(Response::from),
+        };
+        Ok(grant.iter().fold(answer, |answer, grant| grant.apply(answer)))
+    }
+
+    async fn forward(&self, backend: &Backend, mut request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
+        let rule = &self.found.rule;
         let too_large = rule.body_limit.is_some_and(|limit| request.body().size_hint().lower() > limit);
         if too_large {
             return Err(exchange::TOO_LARGE);

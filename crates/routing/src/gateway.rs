@@ -1,7 +1,7 @@
 //! What Gateways and their routes say, and what is said of them: one judgement for both, so that a condition never tells of what is not
 //! served. Main type: [`Judge`]. Spec: <https://gateway-api.sigs.k8s.io/reference/spec/>.
 //!
-//! All Gateways of ours share the nodes' addresses and ports. Left out: filters `CORS` and `ExtensionRef`, TLS that ends here for
+//! All Gateways of ours share the nodes' addresses and ports. Left out: the filters `ExternalAuth` and `ExtensionRef`, TLS that ends here for
 //! TLSRoutes, ListenerSets, BackendTLSPolicies, addresses that a Gateway asks for.
 
 mod attach;

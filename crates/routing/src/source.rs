@@ -200,6 +200,26 @@ pub enum Filter {
     /// Answers an authority that gives certificates: what the path's expression caught, and this thumbprint of our account there
     /// (RFC 8555, section 8.1).
     Challenge(String),
+    /// Tells browsers which other origins may read the answer.
+    Cors(Cors),
+}
+
+/// What pages of other origins may do. In each list `*` stands for all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Cors {
+    /// Which origins: `scheme://host[:port]`, where the host may begin with a wildcard.
+    pub origins: Vec<String>,
+    /// By which methods they may ask.
+    pub methods: Vec<String>,
+    /// Which headers they may send.
+    pub headers: Vec<String>,
+    /// Which headers of the answer they may read.
+    pub exposed: Vec<String>,
+    /// Whether they may send cookies.
+    pub credentials: bool,
+    /// How long a browser may remember this, in seconds.
+    pub max_age: u64,
 }
 
 /// Changes headers: sets, adds, then removes.
@@ -321,6 +341,9 @@ mod tests {
         let retry = r#"{"codes":[503],"attempts":2,"backoff":25}"#;
         let expect = Retry { codes: vec![503], attempts: 2, backoff: 25 };
         assert_eq!(serde_json::from_str::<Retry>(retry).expect("the sample"), expect);
+        let cors = r#"{"cors":{"origins":["*"],"methods":[],"headers":[],"exposed":[],"credentials":true,"maxAge":5}}"#;
+        let read: Filter = serde_json::from_str(cors).expect("the sample");
+        assert_eq!(serde_json::to_string(&read).expect("JSON"), cors);
         let later: Source = serde_json::from_str(r#"{"needs":9,"later":1,"routes":[{}]}"#).expect("a later release's");
         assert!(later.needs > LEVEL);
     }

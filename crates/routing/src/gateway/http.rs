@@ -8,8 +8,8 @@ use super::attach::Read;
 use super::judge::Looking;
 use super::reference::{self, From};
 use crate::source::{
-    Backend, Filter, HeaderChange, Match, Mirror, PathChange, PathMatch, Port, Redirect, Retry, Rewrite, Rule, Speaks,
-    ValueMatch,
+    Backend, Cors, Filter, HeaderChange, Match, Mirror, PathChange, PathMatch, Port, Redirect, Retry, Rewrite, Rule,
+    Speaks, ValueMatch,
 };
 
 /// A million: what shares of requests are counted in.
@@ -17,6 +17,9 @@ const MILLION: u64 = 1_000_000;
 
 /// Time between two attempts unless a rule says, in milliseconds: as Envoy.
 const BACKOFF: u64 = 25;
+
+/// How long browsers remember a preflight unless a filter says, in seconds: the Fetch Standard's default.
+const MAX_AGE: u64 = 5;
 
 /// What a route's rules refer to.
 pub(super) struct Reader<'a> {
@@ -89,6 +92,7 @@ impl Reader<'_> {
             "RequestHeaderModifier" => Filter::RequestHeaders(headers(part("requestHeaderModifier"))),
             "ResponseHeaderModifier" => Filter::ResponseHeaders(headers(part("responseHeaderModifier"))),
             "RequestRedirect" => Filter::Redirect(redirect(part("requestRedirect"))),
+            "CORS" => Filter::Cors(cors(part("cors"))),
             "URLRewrite" => {
                 let rewrite = part("urlRewrite");
                 Filter::Rewrite(Rewrite { host: some(text(rewrite, "/hostname")), path: path_change(rewrite) })
@@ -160,6 +164,18 @@ fn redirect(to: &Value) -> Redirect {
         port: number("port"),
         path: path_change(to),
         status: number("statusCode").unwrap_or(302),
+    }
+}
+
+fn cors(cors: &Value) -> Cors {
+    let list = |name: &str| items(cors, name).iter().filter_map(Value::as_str).map(str::to_owned).collect();
+    Cors {
+        origins: list("/allowOrigins"),
+        methods: list("/allowMethods"),
+        headers: list("/allowHeaders"),
+        exposed: list("/exposeHeaders"),
+        credentials: cors.get("allowCredentials").and_then(Value::as_bool).unwrap_or_default(),
+        max_age: cors.get("maxAge").and_then(Value::as_u64).unwrap_or(MAX_AGE),
     }
 }
 

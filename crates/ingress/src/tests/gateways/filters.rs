@@ -54,3 +54,27 @@ async fn a_request_is_asked_again_as_its_rule_says() {
         assert_eq!((status.as_u16(), echoed == body), (expect, expect != 504), "{method} {statuses:?}");
     }
 }
+
+#[tokio::test]
+async fn the_filter_alone_tells_browsers_what_other_origins_may() {
+    let cors = json!({ "allowOrigins": ["https://*.b.test"], "allowMethods": ["*"], "allowCredentials": true });
+    let (_proxy, port) = ruled(json!({ "filters": [{ "type": "CORS", "cors": cors }] }), &[200, 200]).await;
+    let (known, may) = ("https://x.b.test", "allow-credentials=true allow-origin=https://x.b.test");
+    let before = "allow-credentials=true allow-methods=PUT allow-origin=https://x.b.test max-age=5";
+    for (method, origin, status, expect) in [
+        ("OPTIONS", known, 204, before),
+        ("OPTIONS", "https://c.test", 204, ""),
+        ("GET", known, 200, may),
+        ("GET", "https://c.test", 200, ""),
+    ] {
+        let request = Request::builder().method(method).header("host", "a.test").header("origin", origin);
+        let request = request.header("access-control-request-method", "PUT").body(Full::default()).unwrap();
+        let (answered, headers, _) = ask(port, request).await;
+        let told = headers.iter().filter_map(|(name, value)| {
+            Some(format!("{}={}", name.as_str().strip_prefix("access-control-")?, value.to_str().ok()?))
+        });
+        let told = Vec::from_iter(told.collect::<BTreeSet<_>>()).join(" ");
+        assert_eq!((answered.as_u16(), told.as_str()), (status, expect), "{method} {origin}");
+        assert_eq!(headers["vary"], "origin");
+    }
+}

@@ -1,0 +1,109 @@
+//! What browsers are told of requests from other origins. Main type: [`Grant`]. Spec:
+//! <https://fetch.spec.whatwg.org/#http-cors-protocol>.
+//!
+//! A wildcard is answered by what was asked for, which browsers take with credentials and without.
+
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::{Method, Request, Response, StatusCode};
+use routing::host;
+use routing::source::{Cors, Filter};
+
+use crate::body::{Body, empty};
+
+/// What a filter allows one request.
+pub(super) struct Grant {
+    /// The browser only asks whether it may: no backend hears of it.
+    is_preflight: bool,
+    /// None for an origin that is not allowed.
+    headers: HeaderMap,
+}
+
+impl Grant {
+    /// `None` where no filter is about origins.
+    pub(super) fn of<B>(filters: &[Filter], request: &Request<B>) -> Option<Self> {
+        let cors = filters.iter().find_map(|filter| if let Filter::Cors(cors) = filter { Some(cors) } else { None })?;
+        let (asked, origin) = (request.headers(), request.headers().get(header::ORIGIN));
+        let is_preflight = request.method() == Method::OPTIONS
+            && origin.is_some()
+            && asked.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
+        let is_allowed = |origin: &str| cors.origins.iter().any(|pattern| fits(pattern, origin));
+        let origin = origin.filter(|origin| origin.to_str().is_ok_and(is_allowed));
+        let headers = origin.map(|origin| granted(cors, origin, is_preflight.then_some(asked))).unwrap_or_default();
+        Some(Self { is_preflight, headers })
+    }
+
+    /// The answer to a preflight; `None` for other requests.
+    pub(super) fn preflight(&self) -> Option<Response<Body>> {
+        let answer = || Response::builder().status(StatusCode::NO_CONTENT).body(empty()).ok();
+        self.is_preflight.then(answer).flatten().map(|response| self.apply(response))
+    }
+
+    /// The filter alone decides: what the backend allows is taken away.
+    pub(super) fn apply(&self, mut response: Response<Body>) -> Response<Body> {
+        let headers = response.headers_mut();
+        let theirs = headers.keys().filter(|name| name.as_str().starts_with("access-control-"));
+        let theirs: Vec<HeaderName> = theirs.cloned().collect();
+        theirs.iter().for_each(|name| _ = headers.remove(name));
+        headers.extend(self.headers.clone());
+        // Also without a grant: a cache must not hand that answer to an origin that has one.
+        headers.append(header::VARY, HeaderValue::from_static("origin"));
+        response
+    }
+}
+
+/// The fields for an origin that is allowed; `preflight`: those of the request, where it is one.
+fn granted(cors: &Cors, origin: &HeaderValue, preflight: Option<&HeaderMap>) -> HeaderMap {
+    let joined = |list: &[String]| HeaderValue::from_str(&list.join(", ")).ok().filter(|all| !all.is_empty());
+    let allowed = |list: &[String], asked: HeaderName| {
+        let asked = preflight?.get(asked).cloned();
+        if list.iter().any(|one| one == "*") { asked } else { joined(list) }
+    };
+    // Beside credentials a browser would take the wildcard for a name.
+    let exposed: Vec<String> = cors.exposed.iter().filter(|one| !cors.credentials || *one != "*").cloned().collect();
+    let fields = [
+        (header::ACCESS_CONTROL_ALLOW_ORIGIN, Some(origin.clone())),
+        (header::ACCESS_CONTROL_ALLOW_CREDENTIALS, cors.credentials.then(|| HeaderValue::from_static("true"))),
+        (header::ACCESS_CONTROL_EXPOSE_HEADERS, joined(&exposed)),
+        (header::ACCESS_CONTROL_ALLOW_METHODS, allowed(&cors.methods, header::ACCESS_CONTROL_REQUEST_METHOD)),
+        (header::ACCESS_CONTROL_ALLOW_HEADERS, allowed(&cors.headers, header::ACCESS_CONTROL_REQUEST_HEADERS)),
+        (header::ACCESS_CONTROL_MAX_AGE, preflight.map(|_| cors.max_age.into())),
+    ];
+    fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+/// Whether an origin is of a pattern, whose wildcard covers several labels.
+fn fits(pattern: &str, origin: &str) -> bool {
+    let (pattern, origin) = (pattern.to_ascii_lowercase(), origin.to_ascii_lowercase());
+    let Some(((scheme, hosts, port), origin)) = parts(&pattern).zip(parts(&origin)) else { return pattern == "*" };
+    (scheme, port) == (origin.0, origin.2) && host::fits(&hosts.replacen('*', "**", 1), origin.1)
+}
+
+/// Scheme, host and port.
+fn parts(origin: &str) -> Option<(&str, &str, u16)> {
+    let (scheme, rest) = origin.split_once("://")?;
+    let named = rest.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = named.unwrap_or((rest, if scheme == "https" { 443 } else { 80 }));
+    Some((scheme, host, port))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_origin_fits_by_scheme_host_and_port() {
+        for (pattern, origin, expect) in [
+            ("*", "null", true),
+            ("https://a.test", "null", false),
+            ("https://a.test:443", "https://A.test", true),
+            ("https://a.test", "http://a.test", false),
+            ("https://a.test", "https://a.test:8443", false),
+            ("https://*.a.test", "https://c.b.a.test", true),
+            ("https://*.a.test", "https://ba.test", false),
+            ("https://*.a.test", "https://b.a.test.example", false),
+            ("https://*", "https://b.test", true),
+        ] {
+            assert_eq!(fits(pattern, origin), expect, "{pattern} {origin}");
+        }
+    }
+}
