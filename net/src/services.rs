@@ -27,7 +27,7 @@ pub mod ways;
 
 pub use batch::{Batch, Withdrawn};
 pub use choose::Topology;
-pub use frontend::{Family, Frontend};
+pub use frontend::{Family, Frontend, GATEWAY_PORT};
 pub use host_ports::{HostPort, HostPorts};
 pub use nft::{Installed, Nft, NftError};
 pub use objects::{ObjectKey, Protocol, Service, Slice, Unreadable};

@@ -11,6 +11,10 @@ use super::objects::{Protocol, Service, ServicePort, Slice};
 /// Endpoints of one port that are looked at: marks leave 16 bits for their number.
 pub const ENDPOINTS_LIMIT: usize = 1 << 16;
 
+/// Where a node's proxy takes what was sent to the addresses of Gateways, whatever their ports. One port for all, so that no
+/// Gateway leads to another process of the node, or takes a port from one.
+pub const GATEWAY_PORT: u16 = 7445;
+
 /// An address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
@@ -111,6 +115,21 @@ pub fn verdicts(service: &Service, slices: &[&Slice], around: &Topology) -> BTre
                 }
             }
             all.insert(frontend, verdict(service, &candidates, &door, around));
+        }
+    }
+    all
+}
+
+/// All fronts of a Gateway's Service; `node`: this node's overlay addresses. The proxy sees the client's own address.
+pub(super) fn to_proxy(service: &Service, node: &[IpAddr]) -> BTreeMap<Frontend, Verdict> {
+    let mut all = BTreeMap::new();
+    let ports = service.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
+    for (port, own) in ports.flat_map(|port| node.iter().map(move |own| (port, own))) {
+        for door in doors(service, port, Family::of(own)) {
+            let endpoints = vec![SocketAddr::new(*own, GATEWAY_PORT)];
+            let clients = if door.balanced { service.balancer_clients.clone() } else { Vec::new() };
+            let verdict = Verdict::Serve { endpoints, affinity_seconds: None, masquerade: false, clients };
+            all.insert(Frontend::new(door.address, port.protocol, door.port), verdict);
         }
     }
     all
@@ -224,6 +243,18 @@ mod tests {
                 "fd00::5/17/53 [[fd01::7]:5353] false",
             ],
         );
+    }
+
+    #[test]
+    fn a_gateways_addresses_lead_to_the_proxy_of_this_node() {
+        let json = r#"{"metadata":{"labels":{"mesh.dev/gateway":""}},"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.1"}]}},
+            "spec":{"clusterIP":"10.43.0.5","ports":[{"port":22},{"port":53,"protocol":"UDP"}]}}"#;
+        let service = Service::read(json.as_bytes()).unwrap().filter(|service| service.is_gateway).unwrap();
+        let node: [IpAddr; 2] = ["10.42.0.1".parse().unwrap(), "fd01::1".parse().unwrap()];
+        let endpoints = vec![SocketAddr::new(node[0], GATEWAY_PORT)];
+        let proxy = Verdict::Serve { endpoints, affinity_seconds: None, masquerade: false, clients: Vec::new() };
+        let front = |ip: &str| (Frontend::new(ip.parse().unwrap(), Protocol::Tcp, 22), proxy.clone());
+        assert_eq!(to_proxy(&service, &node), BTreeMap::from([front("10.43.0.5"), front("192.0.2.1")]));
     }
 
     #[test]

@@ -104,6 +104,8 @@ pub struct Service {
     pub internal_local: bool,
     /// `externalTrafficPolicy: Local`: clients from outside get endpoints of the node that they asked only.
     pub external_local: bool,
+    /// It holds the addresses of a Gateway: they lead to the proxy of the node that is asked.
+    pub is_gateway: bool,
 }
 
 /// One port of a slice's endpoints.
@@ -184,6 +186,7 @@ impl Service {
             affinity_seconds: sticky,
             internal_local: spec.internal_traffic_policy == "Local",
             external_local: spec.external_traffic_policy == "Local",
+            is_gateway: raw.metadata.labels.gateway.is_some(),
         }))
     }
 }

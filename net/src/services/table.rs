@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::batch::{Batch, Withdrawn};
 use super::chain::Chain;
 use super::choose::Topology;
-use super::frontend::{Frontend, Verdict, verdicts};
+use super::frontend::{Frontend, Verdict, to_proxy, verdicts};
 use super::host_ports::HostPorts;
 use super::objects::{Endpoint, ObjectKey, Protocol, Service, Slice};
 use super::program::{Element, Program, Shared};
@@ -249,8 +249,11 @@ impl Table {
     fn fronts_of(&self, key: &ObjectKey) -> BTreeMap<Frontend, Verdict> {
         let slices: Vec<&Slice> =
             self.slices_of.get(key).into_iter().flatten().filter_map(|key| self.slices.get(key)).collect();
-        let service = self.services.get(key);
-        service.map(|service| verdicts(service, &slices, &self.around)).unwrap_or_default()
+        match self.services.get(key) {
+            Some(service) if service.is_gateway => to_proxy(service, &self.facts.overlay),
+            Some(service) => verdicts(service, &slices, &self.around),
+            None => BTreeMap::new(),
+        }
     }
 
     fn own_fronts(&self) -> BTreeMap<Frontend, Verdict> {

@@ -27,6 +27,7 @@ const RESERVED: &[(&str, i64, &str)] = &[
     ("TCP", 7443, "the nodes among themselves"),
     ("UDP", 7443, "the nodes among themselves"),
     ("UDP", 7444, "the pods' network"),
+    ("TCP", 7445, "the addresses of Gateways"),
 ];
 
 /// See the file's head.

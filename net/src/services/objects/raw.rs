@@ -19,6 +19,8 @@ pub(super) struct RawLabels {
     pub(super) proxy: Option<String>,
     #[serde(rename = "service.kubernetes.io/headless")]
     pub(super) headless: Option<String>,
+    #[serde(rename = "mesh.dev/gateway")]
+    pub(super) gateway: Option<String>,
 }
 
 impl RawMetadata {
