@@ -14,7 +14,7 @@ use ingress::{Certificates, Proxy};
 use ipnet::IpNet;
 use net::dataplane::ObjectKind;
 use net::dataplane::wire::ObjectRef;
-use net::services::{HostPorts, PROXY_MARK, Protocol, Topology};
+use net::services::{GATEWAY_PORT, HostPorts, PROXY_MARK, Protocol, Topology};
 use routing::{Name, Source, Table};
 use serde_json::Value;
 use supervisor::{Error, Next, Rules, Work};
@@ -58,7 +58,7 @@ impl Ingress {
     pub(super) fn new(knowledge: Arc<Knowledge>) -> Self {
         // Whoever this one follows has seen some already.
         knowledge.all_changed(Follower::Ingress);
-        Self { knowledge, proxy: Proxy::marked(Some(PROXY_MARK)), known: Mutex::default() }
+        Self { knowledge, proxy: Proxy::marked(Some(PROXY_MARK)).translated_to(GATEWAY_PORT), known: Mutex::default() }
     }
 
     /// Ends; requests under way have a moment.

@@ -4,6 +4,8 @@
 //! The judgement is kept by whoever runs this ([`View::judge`]), who asks for the key of each object about which it changes.
 //! Spec: <https://gateway-api.sigs.k8s.io/>.
 
+mod service;
+
 use std::sync::Arc;
 
 use api::{
@@ -44,12 +46,16 @@ fn itself(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(key(change.kind().plural, &Name::new(change.namespace(), change.name())));
 }
 
-/// What Gateways and routes look at of others: that they are there; labels of a namespace, certificates of a Secret.
+/// What Gateways and routes look at of others: that they are there; labels of a namespace, certificates of a Secret, all of
+/// a Gateway's own Service.
 #[must_use]
 pub fn looked_at(object: &Value) -> (Vec<(String, String)>, Option<Value>) {
     match meta::kind(object) {
         "Namespace" => (meta::labels(object).map(|(key, value)| (key.to_owned(), value.to_owned())).collect(), None),
         "Secret" if text(object, "/type") == "kubernetes.io/tls" => (Vec::new(), object.get("data").cloned()),
+        "Service" if meta::label(object, routing::gateway::service::LABEL).is_some() => {
+            (Vec::new(), Some(object.clone()))
+        }
         _ => (Vec::new(), None),
     }
 }
@@ -72,10 +78,22 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     };
     let write = names.into_iter().filter_map(|(plural, name)| {
         let kind = kind(view.catalog(), plural)?;
-        let said = judge.said(plural, view.get(kind, &name.namespace, &name.name)?, &reached)?;
+        let mut said = judge.said(plural, view.get(kind, &name.namespace, &name.name)?, &reached)?;
+        // Experimental definitions before 1.2 have another type for it, and would refuse the whole status.
+        if let Some(status) = said.status.as_object_mut().filter(|_| view.failure().is_some()) {
+            status.remove("supportedFeatures");
+        }
         written(kind, &said, now)
     });
-    Plan { actions: write.collect(), wake_at: None }
+    Plan { actions: write.chain(keep_service(view, key)).collect(), wake_at: None }
+}
+
+/// By the state itself, not by the judgement: one that lags would cost a Gateway its address. So would a class that is made anew.
+fn keep_service(view: &dyn View, key: &Key) -> Option<Action> {
+    let (name, seen) = (key.name.strip_prefix("gateways/")?, Seen(view));
+    let gateway = seen.get("gateways", &Name::new(&key.namespace, name))?;
+    let class = seen.get("gatewayclasses", &Name::new("", text(&gateway, "/spec/gatewayClassName")))?;
+    service::keep(view, &gateway, &class)
 }
 
 fn written(kind: &'static Kind, said: &Said, now: Timestamp) -> Option<Action> {

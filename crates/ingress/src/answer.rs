@@ -33,10 +33,14 @@ use cors::Grant;
 pub(crate) struct Client {
     /// Its address.
     pub(crate) address: IpAddr,
+    /// The Gateway's own address that it came to; `None` for the node's.
+    pub(crate) gateway: Option<IpAddr>,
     /// The port it came to.
     pub(crate) port: u16,
     /// Whether by TLS.
     pub(crate) secure: bool,
+    /// The host that it named in its handshake.
+    pub(crate) named: Option<Arc<str>>,
     /// Its place among the connections.
     pub(crate) _place: Arc<OwnedSemaphorePermit>,
 }
@@ -69,8 +73,7 @@ async fn handle(state: &Arc<State>, client: &Client, request: Request<Incoming>)
         method: request.method(),
         headers: request.headers(),
     };
-    let found = state.table.load().find(&asked);
-    let found = found.ok_or(Refusal(StatusCode::NOT_FOUND, "nothing is served for this host and path"))?;
+    let found = find(state, client, &asked)?;
     let rule = found.rule.clone();
     let within = |ranges: &[ipnet::IpNet]| ranges.iter().any(|range| range.contains(&client.address));
     if within(&rule.refused_clients) || !(rule.clients.is_empty() || within(&rule.clients)) {
@@ -80,7 +83,7 @@ async fn handle(state: &Arc<State>, client: &Client, request: Request<Incoming>)
         _ if client.secure => false,
         ToHttps::Never => false,
         ToHttps::Always => true,
-        ToHttps::WithCertificate => state.certificate(HTTPS, &host).is_some(),
+        ToHttps::WithCertificate => state.certificate(client.gateway, HTTPS, &host).is_some(),
     };
     if to_https {
         return Ok(redirect::to_https(&host, request.uri()));
@@ -95,6 +98,20 @@ async fn handle(state: &Arc<State>, client: &Client, request: Request<Incoming>)
         None => asking.ask_in_time(request).await.unwrap_or_else(Response::from),
     };
     Ok(grant.iter().fold(answer, |answer, grant| grant.apply(answer)))
+}
+
+/// The rule for a request. At the nodes' addresses any connection serves any host: listeners there are of many objects.
+fn find(state: &State, client: &Client, asked: &Asked<'_>) -> Result<Found, Refusal> {
+    let all = state.table.load();
+    let table = all.at(client.gateway, client.port).ok_or(NOT_FOUND)?;
+    let is_elsewhere = |named: &str| table.is_misdirected(client.port, named, asked.host);
+    // A connection may be older than its listener's protocol.
+    let is_misdirected =
+        || table.is_secure(client.port) != client.secure || client.named.as_deref().is_some_and(is_elsewhere);
+    if client.gateway.is_some() && is_misdirected() {
+        return Err(Refusal(StatusCode::MISDIRECTED_REQUEST, "this host is served on another connection"));
+    }
+    table.find(asked).ok_or(NOT_FOUND)
 }
 
 /// The answer where a filter has one, so that nobody is asked.
@@ -114,6 +131,7 @@ fn own(filters: &[Filter], client: &Client, host: &str, uri: &Uri, found: &Found
 /// Where redirects to HTTPS lead.
 const HTTPS: u16 = 443;
 
+const NOT_FOUND: Refusal = Refusal(StatusCode::NOT_FOUND, "nothing is served for this host and path");
 const LATE: Refusal = Refusal(StatusCode::GATEWAY_TIMEOUT, "the backend took too long");
 const BAD_HOST: Refusal = Refusal(StatusCode::BAD_REQUEST, "a request names one host");
 

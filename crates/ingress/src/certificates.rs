@@ -1,17 +1,20 @@
 //! Which certificate a client is shown, by the name it asks for (RFC 6066, section 3). Main type: [`Certificates`].
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock};
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
 
 use routing::{Name, host};
 use rustls::ServerConfig;
 use rustls::crypto::ring;
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::{ClientHello, ResolvesServerCert, ResolvesServerCertUsingSni};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::TlsAcceptor;
 
 use crate::State;
+use crate::answer::Client;
 
 /// Why a Secret holds no certificate that can be shown.
 #[derive(Debug, thiserror::Error)]
@@ -57,25 +60,28 @@ impl Certificates {
 }
 
 impl State {
-    /// The certificate for a host at a port.
-    pub(crate) fn certificate(&self, port: u16, host: &str) -> Option<Arc<CertifiedKey>> {
-        self.certificates.load().find(self.table.load().certificates(port, host))
+    /// The certificate for a host at a port, of a Gateway's own address or of the nodes'.
+    pub(crate) fn certificate(&self, gateway: Option<IpAddr>, port: u16, host: &str) -> Option<Arc<CertifiedKey>> {
+        let table = self.table.load();
+        self.certificates.load().find(table.at(gateway, port)?.certificates(port, host))
     }
 }
 
-/// Chooses for one port.
+/// For who asks for nothing known; made when first wanted.
+static OWN: LazyLock<Option<Arc<CertifiedKey>>> = LazyLock::new(own);
+
+/// Chooses for one connection.
 #[derive(Debug)]
 struct Resolver {
     state: Arc<State>,
+    gateway: Option<IpAddr>,
     port: u16,
-    /// For who asks for nothing known; made when first wanted.
-    own: OnceLock<Option<Arc<CertifiedKey>>>,
 }
 
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let host = host::of_authority(hello.server_name().unwrap_or_default());
-        self.state.certificate(self.port, &host).or_else(|| self.own.get_or_init(own).clone())
+        self.state.certificate(self.gateway, self.port, &host).or_else(|| OWN.clone())
     }
 }
 
@@ -86,13 +92,28 @@ fn own() -> Option<Arc<CertifiedKey>> {
     CertifiedKey::from_der(vec![made.cert.der().clone()], key, &ring::default_provider()).ok().map(Arc::new)
 }
 
-/// TLS of one port.
-pub(crate) fn config(state: Arc<State>, port: u16) -> Result<ServerConfig, rustls::Error> {
-    let resolver = Resolver { state, port, own: OnceLock::new() };
-    let builder =
-        ServerConfig::builder_with_provider(ring::default_provider().into()).with_safe_default_protocol_versions()?;
-    let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(resolver));
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    config.ticketer = ring::Ticketer::new()?;
-    Ok(config)
+/// TLS of one socket that listens.
+pub(crate) struct Tls {
+    state: Arc<State>,
+    /// Its copies share the key of tickets, so that sessions are resumed.
+    config: ServerConfig,
+}
+
+impl Tls {
+    pub(crate) fn new(state: Arc<State>) -> Result<Self, rustls::Error> {
+        let builder = ServerConfig::builder_with_provider(ring::default_provider().into())
+            .with_safe_default_protocol_versions()?;
+        let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        config.ticketer = ring::Ticketer::new()?;
+        Ok(Self { state, config })
+    }
+
+    /// Shows the certificates of the address and port that a client came to.
+    pub(crate) fn acceptor(&self, client: &Client) -> TlsAcceptor {
+        let mut config = self.config.clone();
+        config.cert_resolver =
+            Arc::new(Resolver { state: self.state.clone(), gateway: client.gateway, port: client.port });
+        Arc::new(config).into()
+    }
 }

@@ -79,7 +79,8 @@ mod tests {
             headers.append(name, HeaderValue::from_static(value));
         }
         let place = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
-        let client = Client { address: "192.0.2.7".parse().unwrap(), port: 443, secure: true, _place: Arc::new(place) };
+        let address = "192.0.2.7".parse().unwrap();
+        let client = Client { address, gateway: None, port: 443, secure: true, named: None, _place: Arc::new(place) };
         strip(&mut headers);
         introduce(&mut headers, &client, &HeaderValue::from_static("a.test"));
         let mut left: Vec<_> =

@@ -22,10 +22,11 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
-use routing::{Protocol, Table};
+use routing::Table;
 use tokio::sync::Semaphore;
 
 pub use certificates::{CertificateError, Certificates};
+use serve::Mode;
 pub use upstreams::{Place, Upstreams};
 
 /// Clients' connections at once; more wait to be accepted. Each may take a second descriptor to a pod, and a process has 20,000.
@@ -50,6 +51,8 @@ struct State {
 pub struct Proxy {
     state: Arc<State>,
     listeners: listen::Listeners,
+    /// Where the kernel brings what was sent to Gateways' own addresses.
+    translated: Option<u16>,
 }
 
 impl Default for Proxy {
@@ -69,17 +72,21 @@ impl Proxy {
             places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             copies: Arc::new(Semaphore::new(COPIES_MAX)),
         });
-        Self { listeners: listen::Listeners::new(state.clone(), mark), state }
+        Self { listeners: listen::Listeners::new(state.clone(), mark), state, translated: None }
+    }
+
+    /// One that serves Gateways' own addresses, which the kernel translates to this port (DNAT).
+    #[must_use]
+    pub fn translated_to(self, port: u16) -> Self {
+        Self { translated: Some(port), ..self }
     }
 
     /// Routes by this table from now on, and listens where it says, but for ports that are others'. Returns those that could not be had,
     /// and why: to be asked for again by the next call.
     pub async fn route(&self, table: Table, others: &BTreeSet<u16>) -> BTreeMap<u16, io::Error> {
-        let wanted = table
-            .ports()
-            .filter(|(port, _)| !others.contains(port))
-            .map(|(port, protocols)| (port, !protocols.contains(&Protocol::Http)))
-            .collect();
+        let own = table.ports().map(|(port, _)| (port, if table.is_secure(port) { Mode::Tls } else { Mode::Plain }));
+        let translated = self.translated.filter(|_| table.has_addresses()).map(|port| (port, Mode::Translated));
+        let wanted = own.chain(translated).filter(|(port, _)| !others.contains(port)).collect();
         self.state.table.store(Arc::new(table));
         self.listeners.serve(wanted).await
     }

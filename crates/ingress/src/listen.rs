@@ -12,10 +12,9 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 use tracing::info;
 
-use crate::serve::Server;
+use crate::serve::{Mode, Server};
 use crate::{State, certificates};
 
 /// Connections that the kernel keeps until they are accepted.
@@ -31,7 +30,7 @@ pub(crate) struct Listeners {
 
 #[derive(Debug)]
 struct Listening {
-    tls: bool,
+    mode: Mode,
     graceful: Arc<Mutex<Option<GracefulShutdown>>>,
     /// Ends the accepting, not the connections.
     accepting: JoinSet<()>,
@@ -42,10 +41,10 @@ impl Listeners {
         Self { state, mark, ports: Mutex::default() }
     }
 
-    /// Listens at these ports only, with TLS or without. Returns those that could not be had.
-    pub(crate) async fn serve(&self, wanted: BTreeMap<u16, bool>) -> BTreeMap<u16, io::Error> {
+    /// Listens at these ports only. Returns those that could not be had.
+    pub(crate) async fn serve(&self, wanted: BTreeMap<u16, Mode>) -> BTreeMap<u16, io::Error> {
         self.ports.lock().retain(|port, listening| {
-            let stays = wanted.get(port) == Some(&listening.tls);
+            let stays = wanted.get(port) == Some(&listening.mode);
             if !stays {
                 info!(port, "no longer listened at");
                 listening.end();
@@ -53,11 +52,11 @@ impl Listeners {
             stays
         });
         let mut refused = BTreeMap::new();
-        for (port, tls) in wanted {
+        for (port, mode) in wanted {
             if self.ports.lock().contains_key(&port) {
                 continue;
             }
-            match self.listen(port, tls) {
+            match self.listen(port, mode) {
                 Ok(listening) => _ = self.ports.lock().insert(port, listening),
                 Err(error) => _ = refused.insert(port, error),
             }
@@ -65,17 +64,15 @@ impl Listeners {
         refused
     }
 
-    fn listen(&self, port: u16, tls: bool) -> io::Result<Listening> {
+    fn listen(&self, port: u16, mode: Mode) -> io::Result<Listening> {
         let listener = bind(port, self.mark)?;
-        let config = || certificates::config(self.state.clone(), port).map_err(io::Error::other);
-        let tls = tls.then(config).transpose()?.map(|config| TlsAcceptor::from(Arc::new(config)));
-        let secure = tls.is_some();
-        info!(port, tls = secure, "requests from outside are taken");
+        let tls = certificates::Tls::new(self.state.clone()).map_err(io::Error::other)?;
+        info!(port, ?mode, "requests from outside are taken");
         let graceful = Arc::new(Mutex::new(Some(GracefulShutdown::new())));
-        let server = Arc::new(Server { state: self.state.clone(), port, tls, graceful: graceful.clone() });
+        let server = Arc::new(Server { state: self.state.clone(), port, mode, tls, graceful: graceful.clone() });
         let mut accepting = JoinSet::new();
         accepting.spawn(server.accept(listener));
-        Ok(Listening { tls: secure, graceful, accepting })
+        Ok(Listening { mode, graceful, accepting })
     }
 
     /// Ends all, and waits for requests under way.

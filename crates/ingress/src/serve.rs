@@ -13,16 +13,17 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::GracefulShutdown;
 use parking_lot::Mutex;
+use routing::{Table, host};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
 use crate::State;
 use crate::answer::{Client, answer};
+use crate::certificates::Tls;
 use crate::stream;
 
 /// How long a client may take for a handshake, or to answer a ping (HTTP/2).
@@ -51,11 +52,21 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for T {}
 
+/// How a port is spoken to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Plain,
+    Tls,
+    /// As the listener says that has the address and port which the client asked for.
+    Translated,
+}
+
 /// One port.
 pub(crate) struct Server {
     pub(crate) state: Arc<State>,
     pub(crate) port: u16,
-    pub(crate) tls: Option<TlsAcceptor>,
+    pub(crate) mode: Mode,
+    pub(crate) tls: Tls,
     /// Taken when the port is to end.
     pub(crate) graceful: Arc<Mutex<Option<GracefulShutdown>>>,
 }
@@ -119,36 +130,53 @@ impl Server {
         // Without them a connection works all the same.
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD));
-        let client = Client {
-            address: client.ip().to_canonical(),
-            port: self.port,
-            secure: self.tls.is_some(),
-            _place: Arc::new(place),
-        };
-        match &self.tls {
-            None => self.serve(stream, client).await,
-            Some(tls) if self.state.table.load().passes(self.port) => self.pass_or_terminate(tls, stream, client).await,
-            Some(tls) => self.terminate(tls, stream, client).await,
+        let Some(client) = self.client(&stream, client, place) else { return };
+        match (client.secure, self.holds(&client, Table::passes)) {
+            (false, _) => self.serve(stream, client).await,
+            (true, true) => self.pass_or_terminate(stream, client).await,
+            (true, false) => self.terminate(stream, client).await,
         }
     }
 
+    /// `None` where it came to an address that no Gateway has.
+    fn client(&self, stream: &TcpStream, from: SocketAddr, place: OwnedSemaphorePermit) -> Option<Client> {
+        let (gateway, port, secure) = match self.mode {
+            Mode::Translated => {
+                let to = destination(stream)?;
+                let gateway = Some(to.ip().to_canonical());
+                (gateway, to.port(), self.state.table.load().at(gateway, to.port())?.is_secure(to.port()))
+            }
+            mode => (None, self.port, mode == Mode::Tls),
+        };
+        Some(Client { address: from.ip().to_canonical(), gateway, port, secure, named: None, _place: Arc::new(place) })
+    }
+
+    /// Whether something is true of the port that a client came to.
+    fn holds(&self, client: &Client, test: fn(&Table, u16) -> bool) -> bool {
+        self.state.table.load().at(client.gateway, client.port).is_some_and(|table| test(table, client.port))
+    }
+
     /// Where some TLS ends at a backend, the client's first words tell which.
-    async fn pass_or_terminate(&self, tls: &TlsAcceptor, stream: TcpStream, client: Client) {
+    async fn pass_or_terminate(&self, stream: TcpStream, client: Client) {
         let Ok(Ok((stream, host))) = timeout(PATIENCE, stream::hello(stream)).await else { return };
-        let rule = self.state.table.load().stream(self.port, &host);
+        let rule = self.state.table.load().at(client.gateway, client.port).and_then(|at| at.stream(client.port, &host));
         match rule {
             Some(rule) => stream::pass(&self.state, &rule, stream).await,
-            None => self.terminate(tls, stream, client).await,
+            None => self.terminate(stream, client).await,
         }
     }
 
     /// A port that only passes TLS on shows no certificate: the connection is closed.
-    async fn terminate(&self, tls: &TlsAcceptor, stream: impl Stream, client: Client) {
-        if !self.state.table.load().terminates(self.port) {
+    async fn terminate(&self, stream: impl Stream, client: Client) {
+        if !self.holds(&client, Table::terminates) {
             return;
         }
-        match timeout(PATIENCE, tls.accept(stream)).await {
-            Ok(Ok(stream)) => self.serve(stream, client).await,
+        let handshake = self.tls.acceptor(&client).accept(stream);
+        match timeout(PATIENCE, handshake).await {
+            Ok(Ok(stream)) => {
+                let named = stream.get_ref().1.server_name().map(|name| Arc::from(host::of_authority(name)));
+                self.serve(stream, Client { named, ..client }).await;
+            }
             Ok(Err(error)) => debug!(%error, "no TLS"),
             Err(_) => debug!("no TLS in time"),
         }
@@ -180,6 +208,15 @@ impl Server {
             }
         }
     }
+}
+
+/// What the client asked for, before the kernel translated it (`SO_ORIGINAL_DST`).
+fn destination(stream: &TcpStream) -> Option<SocketAddr> {
+    let (socket, local) = (SockRef::from(stream), stream.local_addr().ok()?);
+    let original =
+        if local.ip().to_canonical().is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() };
+    // A connection that the kernel does not track was not translated.
+    original.map_or(Some(local), |original| original.as_socket())
 }
 
 fn builder() -> Builder<TokioExecutor> {

@@ -11,7 +11,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use routing::source::{Match, PathMatch, Speaks, ToHttps};
-use routing::{Backend, Listener, Name, Port, Route, Rule, Source};
+use routing::{Backend, Listener, Name, Port, Protocol, Route, Rule, Source};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -266,4 +266,40 @@ async fn a_taken_port_is_told_and_had_later() {
     assert!(proxy.route(Table::default(), &none()).await.is_empty());
     tokio::task::yield_now().await;
     assert!(TcpStream::connect(("127.0.0.1", port)).await.is_err());
+}
+
+#[tokio::test]
+async fn one_port_serves_each_gateways_address_as_its_own_listeners_say() {
+    let (web, port) = (start("web").await, free().await);
+    // Nothing translates here: the listeners have the very port that the proxy has for them.
+    let part = |address: &str, protocol, hosts: &[&str]| routing::source::Dedicated {
+        gateway: Name::new("d", address),
+        addresses: vec![address.parse().unwrap()],
+        listeners: hosts
+            .iter()
+            .map(|host| Listener { port, protocol, host: (*host).into(), ..Listener::default() })
+            .collect(),
+        routes: vec![Route {
+            ports: vec![port],
+            hosts: vec!["a.test".into()],
+            rules: vec![rule("/", "web", Speaks::Http1)],
+            ..Route::default()
+        }],
+    };
+    let dedicated =
+        vec![part("127.0.0.1", Protocol::Http, &[""]), part("127.0.0.2", Protocol::Https, &["a.test", "b.test"])];
+    let (proxy, source) = (Proxy::default().translated_to(port), Source { dedicated, ..Source::default() });
+    assert!(proxy.route(Table::new([("one", &source)]), &none()).await.is_empty());
+    proxy.reach(reached(&[("web", &[web])]), &[]);
+    assert_eq!(ask(port, get("/")).await.0, 200);
+    for (name, expect) in [("a.test", b"HTTP/1.1 200"), ("b.test", b"HTTP/1.1 421")] {
+        let stream = TcpStream::connect(("127.0.0.2", port)).await.unwrap();
+        let mut stream = pool::tls::connect_to(name.try_into().unwrap(), stream).await.unwrap();
+        stream.write_all(b"GET / HTTP/1.1\r\nhost: a.test\r\n\r\n").await.unwrap();
+        let mut answer = [0; 12];
+        stream.read_exact(&mut answer).await.unwrap();
+        assert_eq!(&answer, expect, "{name}");
+    }
+    let mut nobodys = TcpStream::connect(("127.0.0.3", port)).await.unwrap();
+    assert_eq!(nobodys.read(&mut [0]).await.unwrap(), 0);
 }

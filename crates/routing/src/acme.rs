@@ -144,7 +144,7 @@ pub fn answers(thumbprint: &str, hosts: BTreeSet<String>) -> Option<Source> {
     let route = Route { ports: vec![HTTP], hosts: hosts.into_iter().collect(), rules: vec![rule], ..Route::default() };
     let listener = Listener { port: HTTP, protocol: Protocol::Http, ..Listener::default() };
     let is_asked = !route.hosts.is_empty() && !thumbprint.is_empty();
-    is_asked.then(|| Source { needs: LEVEL, created: String::new(), listeners: vec![listener], routes: vec![route] })
+    is_asked.then(|| Source { needs: LEVEL, listeners: vec![listener], routes: vec![route], ..Source::default() })
 }
 
 /// Where authorities ask.

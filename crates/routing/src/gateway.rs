@@ -1,15 +1,17 @@
 //! What Gateways and their routes say, and what is said of them: one judgement for both, so that a condition never tells of what is not
 //! served. Main type: [`Judge`]. Spec: <https://gateway-api.sigs.k8s.io/reference/spec/>.
 //!
-//! All Gateways of ours share the nodes' addresses and ports. Left out: the filters `ExternalAuth` and `ExtensionRef`, TLS that ends here for
-//! TLSRoutes, ListenerSets, BackendTLSPolicies, addresses that a Gateway asks for.
+//! Gateways share the nodes' addresses and ports, unless their class gives each its own ([`service`]). Left out: the filters `ExternalAuth`
+//! and `ExtensionRef`, TLS that ends here for TLSRoutes, ListenerSets, BackendTLSPolicies.
 
 mod attach;
+mod class;
 mod grpc;
 mod http;
 mod judge;
 mod listener;
 mod reference;
+pub mod service;
 
 use std::sync::Arc;
 

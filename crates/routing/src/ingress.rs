@@ -75,7 +75,7 @@ pub fn read(ingress: &Value) -> Reading {
         });
     }
     let created = text(ingress, "/metadata/creationTimestamp").to_owned();
-    let source = Source { needs: LEVEL, created, listeners: listeners(ingress), routes };
+    let source = Source { needs: LEVEL, created, listeners: listeners(ingress), routes, dedicated: Vec::new() };
     Reading { source, refused: None, ignored: asked.ignored }
 }
 

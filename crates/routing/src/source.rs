@@ -2,6 +2,8 @@
 //! the data plane's file: JSON, whose fields are only added. What a node has to know so as not to serve something openly that is guarded
 //! raises [`LEVEL`].
 
+use std::net::IpAddr;
+
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +21,24 @@ pub struct Source {
     /// Ports to listen at.
     pub listeners: Vec<Listener>,
     /// Where requests go.
+    pub routes: Vec<Route>,
+    /// The same for Gateways that have addresses of their own. Apart, so that who does not know them serves nothing of it at the
+    /// nodes' addresses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub dedicated: Vec<Dedicated>,
+}
+
+/// What an object contributes to a Gateway that has addresses of its own.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Dedicated {
+    /// Which.
+    pub gateway: Name,
+    /// Where its listeners are reached.
+    pub addresses: Vec<IpAddr>,
+    /// Its ports.
+    pub listeners: Vec<Listener>,
+    /// Where its requests go.
     pub routes: Vec<Route>,
 }
 
@@ -344,6 +364,9 @@ mod tests {
         let cors = r#"{"cors":{"origins":["*"],"methods":[],"headers":[],"exposed":[],"credentials":true,"maxAge":5}}"#;
         let read: Filter = serde_json::from_str(cors).expect("the sample");
         assert_eq!(serde_json::to_string(&read).expect("JSON"), cors);
+        let own = r#"{"dedicated":[{"gateway":{"namespace":"d","name":"a"},"addresses":["192.0.2.1"],"listeners":[],"routes":[]}]}"#;
+        let read: Source = serde_json::from_str(own).expect("the sample");
+        assert!(serde_json::to_string(&read).expect("JSON").ends_with(&own[1..]));
         let later: Source = serde_json::from_str(r#"{"needs":9,"later":1,"routes":[{}]}"#).expect("a later release's");
         assert!(later.needs > LEVEL);
     }

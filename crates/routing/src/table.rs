@@ -2,10 +2,12 @@
 //!
 //! The more specific wins, as the Gateway API orders it: host, exact path, longer prefix, method, headers, parameters; of equals the older
 //! object, then the first by name. A request that no rule of its own host wants goes to those of wider patterns.
+//! A Gateway with addresses of its own has a table of its own ([`Table::at`]).
 //! Spec: <https://gateway-api.sigs.k8s.io/reference/spec/#httprouterule>.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::{HeaderMap, Method};
@@ -13,7 +15,9 @@ use regex::{Regex, RegexBuilder};
 
 use crate::host;
 use crate::path::{after_prefix, canonical};
-use crate::source::{LEVEL, Match, Name, PathMatch, Protocol, Rule, Source, ValueMatch};
+use crate::source::{
+    Dedicated, Filter, LEVEL, Listener, Match, Name, PathMatch, Protocol, Route, Rule, Source, ValueMatch,
+};
 
 /// Largest expression once compiled, in bytes: users write them.
 const REGEX_BYTES: usize = 256 << 10;
@@ -22,11 +26,17 @@ const REGEX_BYTES: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub struct Table {
     ports: BTreeMap<u16, PortTable>,
+    /// Of Gateways with addresses of their own.
+    gateways: HashMap<Name, Table>,
+    /// Which of them has a port of an address.
+    addresses: HashMap<(IpAddr, u16), Name>,
 }
 
 #[derive(Debug, Default)]
 struct PortTable {
     protocols: BTreeSet<Protocol>,
+    /// The patterns of hosts that its listeners are for.
+    listeners: BTreeSet<String>,
     /// Secrets by the pattern of hosts that they are for.
     certificates: HashMap<String, Vec<Name>>,
     hosts: HashMap<String, Vec<Entry>>,
@@ -101,20 +111,42 @@ impl Table {
         let mut sources: Vec<_> = sources.into_iter().filter(|(_, source)| source.needs <= LEVEL).collect();
         sources.sort_by_key(|(name, source)| (source.created.as_str(), *name));
         let mut table = Self::default();
-        for (_, source) in sources {
-            table.listen(source);
-            table.route(source);
+        for (_, source) in &sources {
+            table.listen(&source.listeners);
+            table.route(&source.routes);
+            source.dedicated.iter().for_each(|part| table.dedicate(part));
         }
-        // Stable: of equals the first source stays first.
-        let hosts = table.ports.values_mut().flat_map(|port| port.hosts.values_mut());
-        hosts.for_each(|entries| entries.sort_by_key(|entry| Reverse(entry.tests.rank())));
+        // An authority asks wherever a host's name leads.
+        let challenges = sources.iter().flat_map(|(_, source)| &source.routes).filter(|route| is_challenge(route));
+        let challenges: Vec<Route> = challenges.cloned().collect();
+        for own in table.gateways.values_mut() {
+            own.route(&challenges);
+            own.rank();
+        }
+        table.rank();
         table
     }
 
-    fn listen(&mut self, source: &Source) {
-        for listener in &source.listeners {
+    fn rank(&mut self) {
+        // Stable: of equals the first source stays first.
+        let hosts = self.ports.values_mut().flat_map(|port| port.hosts.values_mut());
+        hosts.for_each(|entries| entries.sort_by_key(|entry| Reverse(entry.tests.rank())));
+    }
+
+    fn dedicate(&mut self, part: &Dedicated) {
+        for (ip, listener) in part.addresses.iter().flat_map(|ip| part.listeners.iter().map(move |one| (ip, one))) {
+            self.addresses.entry((*ip, listener.port)).or_insert_with(|| part.gateway.clone());
+        }
+        let own = self.gateways.entry(part.gateway.clone()).or_default();
+        own.listen(&part.listeners);
+        own.route(&part.routes);
+    }
+
+    fn listen(&mut self, listeners: &[Listener]) {
+        for listener in listeners {
             let port = self.ports.entry(listener.port).or_default();
             port.protocols.insert(listener.protocol);
+            port.listeners.insert(listener.host.clone());
             if !listener.certificates.is_empty() {
                 let known = port.certificates.entry(listener.host.clone()).or_default();
                 known.extend(listener.certificates.iter().cloned());
@@ -122,8 +154,8 @@ impl Table {
         }
     }
 
-    fn route(&mut self, source: &Source) {
-        for route in &source.routes {
+    fn route(&mut self, routes: &[Route]) {
+        for route in routes {
             let except: Arc<[String]> = route.except.clone().into();
             for rule in &route.rules {
                 let rule = Arc::new(rule.clone());
@@ -150,6 +182,32 @@ impl Table {
         wanted.map(|(number, port)| (*number, &port.protocols))
     }
 
+    /// Whether any Gateway is reached at an address of its own.
+    #[must_use]
+    pub fn has_addresses(&self) -> bool {
+        !self.addresses.is_empty()
+    }
+
+    /// What is served at a port of a Gateway's own address, or of the nodes' where none is given.
+    #[must_use]
+    pub fn at(&self, address: Option<IpAddr>, port: u16) -> Option<&Self> {
+        address.map_or(Some(self), |address| self.gateways.get(self.addresses.get(&(address, port))?))
+    }
+
+    /// Whether a port is spoken to by TLS.
+    #[must_use]
+    pub fn is_secure(&self, port: u16) -> bool {
+        self.ports.get(&port).is_some_and(|port| !port.protocols.contains(&Protocol::Http))
+    }
+
+    /// Whether a host is another listener's than the one that the client named in its handshake (RFC 9110, section 15.5.20).
+    #[must_use]
+    pub fn is_misdirected(&self, port: u16, named: &str, host: &str) -> bool {
+        let Some(port) = self.ports.get(&port) else { return false };
+        let listener = |host: &str| host::patterns(host).find(|pattern| port.listeners.contains(pattern));
+        named != host && listener(host).is_some_and(|own| Some(own) != listener(named))
+    }
+
     /// The Secrets whose certificates are for this host, the best first.
     pub fn certificates<'a>(&'a self, port: u16, host: &'a str) -> impl Iterator<Item = &'a Name> {
         let port = self.ports.get(&port);
@@ -158,7 +216,8 @@ impl Table {
 
     /// Every Service that a rule names.
     pub fn services(&self) -> BTreeSet<Name> {
-        let entries = self.ports.values().flat_map(|port| port.hosts.values().chain(port.streams.values()).flatten());
+        let ports = self.gateways.values().chain([self]).flat_map(|table| table.ports.values());
+        let entries = ports.flat_map(|port| port.hosts.values().chain(port.streams.values()).flatten());
         entries.flat_map(|entry| entry.rule.backends()).map(|backend| backend.service.clone()).collect()
     }
 
@@ -191,6 +250,10 @@ impl Table {
     }
 }
 
+fn is_challenge(route: &Route) -> bool {
+    matches!(&route.rules[..], [rule] if matches!(rule.filters[..], [Filter::Challenge(_)]))
+}
+
 /// What there is for a host, the most specific first.
 fn open<'a>(hosts: &'a HashMap<String, Vec<Entry>>, host: &'a str) -> impl Iterator<Item = &'a Entry> {
     let entries = host::patterns(host).filter_map(|pattern| hosts.get(&pattern)).flatten();
@@ -214,7 +277,7 @@ impl Rule {
     pub fn backends(&self) -> impl Iterator<Item = &crate::Backend> {
         let filters = self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters));
         let mirrors = filters.filter_map(|filter| match filter {
-            crate::source::Filter::Mirror(mirror) => Some(&mirror.backend),
+            Filter::Mirror(mirror) => Some(&mirror.backend),
             _ => None,
         });
         self.backends.iter().chain(mirrors)

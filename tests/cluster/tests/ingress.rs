@@ -14,6 +14,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 const WEB: &str = include_str!("ingress/web.yaml");
+const GATEWAYS: &str = include_str!("ingress/gateways.yaml");
 
 /// How long one request may take.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -91,6 +92,59 @@ fn secure(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
         Ok(())
     })?;
     all_say(sandbox, "a.secure.test", "/x?y", "location: https://a.secure.test/x?y")
+}
+
+/// A kind of the Gateway API, as far as it matters here.
+fn definition(kind: &str, plural: &str, scope: &str) -> String {
+    format!(
+        "apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: {plural}.gateway.networking.k8s.io
+  annotations: {{ api-approved.kubernetes.io: unapproved }}
+spec:
+  group: gateway.networking.k8s.io
+  scope: {scope}
+  names: {{ plural: {plural}, kind: {kind} }}
+  versions:
+    - name: v1
+      served: true
+      storage: true
+      subresources: {{ status: {{}} }}
+      schema: {{ openAPIV3Schema: {{ type: object, x-kubernetes-preserve-unknown-fields: true }} }}"
+    )
+}
+
+/// Each of two Gateways answers by its own routes at its own address, which goes with it.
+fn dedicated(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
+    let node = sandbox.address("node-1")?;
+    let subnet = node.rsplit_once('.').context("an address")?.0;
+    let pool =
+        format!("create configmap -n kube-system mesh-load-balancer --from-literal=pools={subnet}.240-{subnet}.249");
+    kubectl.prints(&pool, "", &["created"])?;
+    for (kind, plural, scope) in [
+        ("GatewayClass", "gatewayclasses", "Cluster"),
+        ("Gateway", "gateways", "Namespaced"),
+        ("HTTPRoute", "httproutes", "Namespaced"),
+    ] {
+        kubectl.prints("apply -f -", &definition(kind, plural, scope), &["created"])?;
+    }
+    eventually("the kinds are there", TOLD, || kubectl.prints("apply -n a -f -", GATEWAYS, &["httproute"]))?;
+    for (name, expect) in [("serves", "web-"), ("empty", " 404 ")] {
+        eventually("a Gateway answers", TOLD, || {
+            let get = format!("get -n a gateway {name} -o jsonpath={{.status.addresses[0].value}}");
+            let address = kubectl.prints(&get, "", &[&format!("{subnet}.24")])?;
+            let answer = ask(connect(address.trim(), 80)?, "gateway.test", "/")?;
+            ensure!(answer.contains(expect), "{name}: {answer}");
+            Ok(())
+        })?;
+    }
+    all_say(sandbox, "gateway.test", "/", " 404 ")?;
+    kubectl.prints("delete -n a gateway --all", "", &["deleted"])?;
+    eventually("their Services go", TOLD, || {
+        ensure!(!kubectl.prints("get -n a services", "", &["web"])?.contains("gateway-"), "one is left");
+        Ok(())
+    })
 }
 
 /// A Service of type LoadBalancer has exactly its port of the nodes, for as long as it is there.
@@ -226,6 +280,7 @@ fn requests_from_outside_reach_pods_from_every_node() {
     steps.step("a certificate is shown once it is there, and clients are sent to it", || secure(&sandbox, &kubectl));
     steps
         .step("a load balancer's Service has its port of the nodes, and gives it back", || yielded(&sandbox, &kubectl));
+    steps.step("Gateways with addresses of their own share a port and a host", || dedicated(&sandbox, &kubectl));
     steps.step("a node dies, and no request fails", || dead_node(&sandbox));
     steps.step("an authority gives a certificate to who asks", || certified(&sandbox, &kubectl));
     steps.step("without Ingresses nobody listens", || {

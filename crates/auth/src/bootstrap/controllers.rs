@@ -177,6 +177,7 @@ pub const CONTROLLERS: &[(&str, &[RuleRow])] = &[
                 "gateway.networking.k8s.io",
                 "gatewayclasses/status,gateways/status,httproutes/status,grpcroutes/status,tlsroutes/status",
             ),
+            on("create,delete,patch", "", "services"),
         ],
     ),
     (

@@ -13,7 +13,7 @@ use super::judge::{GATEWAYS, Looking};
 use super::listener::{Fault, Gateway, Listener, pattern};
 use super::{CONTROLLER, GROUP, condition, grpc, http, reference};
 use crate::host;
-use crate::source::{LEVEL, Name, Route, Rule, Source};
+use crate::source::{Dedicated, LEVEL, Name, Route, Rule, Source};
 
 /// Kinds of routes, by their plurals.
 pub(super) const ROUTES: [&str; 3] = ["httproutes", "grpcroutes", "tlsroutes"];
@@ -46,7 +46,9 @@ pub(super) fn attach(
     gateways: &OrdMap<Name, Arc<Gateway>>,
     looking: &Looking<'_>,
 ) -> Option<Attached> {
-    let (own, mut parents, mut routes) = (meta::namespace(route).to_owned(), Vec::new(), Vec::new());
+    let created = text(route, "/metadata/creationTimestamp").to_owned();
+    let mut source = Source { needs: LEVEL, created, ..Source::default() };
+    let (own, mut parents) = (meta::namespace(route).to_owned(), Vec::new());
     let hosts: Vec<String> = items(route, "/spec/hostnames").iter().filter_map(Value::as_str).map(pattern).collect();
     let (mut read, mut places) = (None, BTreeMap::<Name, Vec<usize>>::new());
     for parent in items(route, "/spec/parentRefs") {
@@ -70,7 +72,7 @@ pub(super) fn attach(
             if listener.is_served() {
                 let (ports, except) = (vec![listener.port], gateway.others(listener));
                 let (passthrough, rules) = (plural == "tlsroutes", read.rules.clone());
-                routes.push(Route { ports, hosts, except, passthrough, rules });
+                add(&mut source, gateway, Route { ports, hosts, except, passthrough, rules });
             }
         }
         let told = |kind: &str, fault: &Option<Fault>| match fault {
@@ -86,9 +88,18 @@ pub(super) fn attach(
     if parents.is_empty() && !was_ours() {
         return None;
     }
-    let created = text(route, "/metadata/creationTimestamp").to_owned();
-    let source = (!routes.is_empty()).then(|| Source { needs: LEVEL, created, listeners: Vec::new(), routes });
-    Some(Attached { parents, source, places })
+    let is_served = !(source.routes.is_empty() && source.dedicated.is_empty());
+    Some(Attached { parents, source: is_served.then_some(source), places })
+}
+
+/// Serves a route where its Gateway is reached.
+fn add(source: &mut Source, gateway: &Gateway, route: Route) {
+    match gateway.is_dedicated() {
+        true => {
+            source.dedicated.push(Dedicated { gateway: gateway.name(), routes: vec![route], ..Dedicated::default() })
+        }
+        false => source.routes.push(route),
+    }
 }
 
 /// The listeners that take a route, by their places, and for which hosts; or the reason why none does.

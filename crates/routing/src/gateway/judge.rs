@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::attach::{self, Attached};
 use super::listener::Gateway;
-use super::{CONTROLLER, PLURALS, Said, World, condition};
+use super::{PLURALS, Said, World, class};
 use crate::entrance::Entrance;
 use crate::source::{Name, Source};
 
@@ -100,7 +100,7 @@ impl Judge {
             let before = self.gateways.get(&key.name).cloned();
             self.judge_gateway(world, &key);
             let after = self.gateways.get(&key.name);
-            if before.as_ref().map(|one| &one.listeners) != after.map(|one| &one.listeners) {
+            if before.as_ref().map(|one| one.for_routes()) != after.map(|one| one.for_routes()) {
                 due.extend(self.seen_by.get(&key).into_iter().flatten().cloned());
             }
         }
@@ -149,10 +149,7 @@ impl Judge {
     pub fn said(&self, plural: &str, object: Arc<Value>, entrances: &[Entrance]) -> Option<Said> {
         let key = Key::new(plural, api::meta::namespace(&object), api::meta::name(&object))?;
         let status = match key.plural {
-            CLASSES => {
-                let accepted = condition("Accepted", true, "Accepted", "Mesh serves Gateways of this class", &object);
-                (text(&object, "/spec/controllerName") == CONTROLLER).then(|| json!({ "conditions": [accepted] }))
-            }
+            CLASSES => class::is_ours(&object).then(|| class::status(&object)),
             GATEWAYS => self.gateways.get(&key.name).map(|gateway| gateway.status(entrances, &self.attached(&key))),
             _ => self.routes.get(&key).map(|route| json!({ "parents": route.parents })),
         };
@@ -167,12 +164,12 @@ impl Judge {
 
     fn judge_gateway(&mut self, world: &dyn World, key: &Key) {
         let looking = Looking::new(world);
-        let is_ours = |one: &Arc<Value>| {
-            let class = looking.get(CLASSES, &Name::new("", text(one, "/spec/gatewayClassName")));
-            class.is_some_and(|class| text(&class, "/spec/controllerName") == CONTROLLER)
-        };
-        match looking.get(GATEWAYS, &key.name).filter(is_ours) {
-            Some(object) => _ = self.gateways.insert(key.name.clone(), Arc::new(Gateway::read(object, &looking))),
+        let ours = looking.get(GATEWAYS, &key.name).and_then(|one| {
+            let class = looking.get(CLASSES, &Name::new("", text(&one, "/spec/gatewayClassName")))?;
+            class::is_ours(&class).then(|| Gateway::read(one, &class, &looking))
+        });
+        match ours {
+            Some(gateway) => _ = self.gateways.insert(key.name.clone(), Arc::new(gateway)),
             None => _ = self.gateways.remove(&key.name),
         }
         self.note(key, looking);

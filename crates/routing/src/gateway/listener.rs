@@ -1,6 +1,7 @@
 //! Gateways and their listeners, judged. Main types: [`Gateway`] and [`Listener`]. Spec:
 //! <https://gateway-api.sigs.k8s.io/reference/spec/#listener>.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use api::kinds::read::{items, text};
@@ -10,9 +11,10 @@ use serde_json::{Value, json};
 
 use super::judge::Looking;
 use super::reference::{self, From};
-use super::{GROUP, condition};
+use super::service::{self, Addresses};
+use super::{GROUP, class, condition};
 use crate::entrance::{self, Entrance};
-use crate::source::{self, LEVEL, Name, Protocol, Source};
+use crate::source::{self, Dedicated, LEVEL, Name, Protocol, Source};
 
 /// What is wrong: reason and message.
 pub(super) type Fault = (&'static str, String);
@@ -22,8 +24,10 @@ pub(super) type Fault = (&'static str, String);
 pub(super) struct Gateway {
     pub(super) object: Arc<Value>,
     pub(super) listeners: Vec<Listener>,
-    /// What of its parameters is unknown here.
-    refused: Option<String>,
+    /// What of its parameters or addresses is unknown here.
+    refused: Option<Fault>,
+    /// `None` where it shares those of the nodes.
+    addresses: Option<Addresses>,
 }
 
 /// One of its listeners.
@@ -46,7 +50,7 @@ pub(super) struct Listener {
 }
 
 /// What a protocol is here, and the kinds of its routes.
-fn protocol(spec: &Value) -> Option<(Protocol, &'static [&'static str])> {
+pub(super) fn protocol(spec: &Value) -> Option<(Protocol, &'static [&'static str])> {
     match text(spec, "/protocol") {
         "HTTP" => Some((Protocol::Http, &["HTTPRoute", "GRPCRoute"])),
         "HTTPS" => Some((Protocol::Https, &["HTTPRoute", "GRPCRoute"])),
@@ -62,7 +66,7 @@ pub(super) fn pattern(host: &str) -> String {
 }
 
 impl Gateway {
-    pub(super) fn read(object: Arc<Value>, looking: &Looking<'_>) -> Self {
+    pub(super) fn read(object: Arc<Value>, class: &Value, looking: &Looking<'_>) -> Self {
         let specs = items(&object, "/spec/listeners");
         let mut listeners: Vec<_> = specs.iter().map(|spec| Listener::read(spec, &object, looking)).collect();
         for at in 0..listeners.len() {
@@ -74,11 +78,26 @@ impl Gateway {
             }
         }
         let asked = text(&object, "/spec/infrastructure/parametersRef/name");
-        let refused = (!asked.is_empty()).then(|| format!("{asked}: Gateways have no parameters here"));
-        if let Some(words) = &refused {
+        let refused =
+            (!asked.is_empty()).then(|| ("InvalidParameters", format!("{asked}: Gateways have no parameters here")));
+        let addresses = class::is_dedicated(class).then(|| {
+            let service = looking.get("services", &service::name(&object));
+            Addresses::of(&object, &service.unwrap_or_default())
+        });
+        let refused = refused.or_else(|| addresses.as_ref().and(service::unsupported(&object)));
+        if let Some((_, words)) = &refused {
             listeners.iter_mut().for_each(|one| one.refused = Some(("Invalid", words.clone())));
         }
-        Self { object, listeners, refused }
+        Self { object, listeners, refused, addresses }
+    }
+
+    pub(super) fn is_dedicated(&self) -> bool {
+        self.addresses.is_some()
+    }
+
+    /// All that its routes depend on.
+    pub(super) fn for_routes(&self) -> (&[Listener], bool) {
+        (&self.listeners, self.is_dedicated())
     }
 
     pub(super) fn name(&self) -> Name {
@@ -99,7 +118,14 @@ impl Gateway {
             certificates: one.certificates.clone(),
         });
         let created = text(&self.object, "/metadata/creationTimestamp").to_owned();
-        Source { needs: LEVEL, created, listeners: listeners.collect(), routes: Vec::new() }
+        let (source, listeners) =
+            (Source { needs: LEVEL, created, ..Source::default() }, listeners.collect::<Vec<_>>());
+        let Some(own) = &self.addresses else { return Source { listeners, ..source } };
+        let addresses = [&own.outside[..], &own.inside[..]].concat();
+        Source {
+            dedicated: vec![Dedicated { gateway: self.name(), addresses, listeners, routes: Vec::new() }],
+            ..source
+        }
     }
 
     /// Hosts that more specific listeners of the same port have.
@@ -112,10 +138,13 @@ impl Gateway {
     /// Its status, with the places of the listeners that routes have, one for each route.
     pub(super) fn status(&self, entrances: &[Entrance], attached: &[usize]) -> Value {
         let object = &self.object;
+        let entrance = |ip: &IpAddr| Entrance { ip: ip.to_string(), ..Entrance::default() };
+        let own: Option<Vec<Entrance>> = self.addresses.as_ref().map(|own| own.outside.iter().map(entrance).collect());
+        let entrances = own.as_deref().unwrap_or(entrances);
         let accepted = self.listeners.iter().filter(|one| one.refused.is_none()).count();
         let valid = accepted == self.listeners.len();
         let (reason, words) = match (&self.refused, valid) {
-            (Some(words), _) => ("InvalidParameters", words.as_str()),
+            (Some((reason, words)), _) => (*reason, words.as_str()),
             (None, true) => ("Accepted", "every node serves it"),
             (None, false) => ("ListenersNotValid", "some listeners are not valid"),
         };
@@ -123,10 +152,14 @@ impl Gateway {
         let open = entrances.iter().filter(|one| ports.is_empty() || ports.iter().any(|port| one.is_open(*port)));
         let open: Vec<&Entrance> = open.collect();
         let taken = entrance::told(entrances, &ports);
-        let (programmed, why, told) = match (ports.is_empty(), open.is_empty()) {
-            (false, false) => (true, "Programmed", taken.unwrap_or_else(|| "every node serves it".to_owned())),
-            (false, true) => (false, "AddressNotAssigned", taken.unwrap_or_else(|| "no node is ready".to_owned())),
-            (true, _) => (false, "Invalid", "no listener is served".to_owned()),
+        let lacking = self.addresses.as_ref().and_then(|own| own.lacking.clone());
+        let (programmed, why, told) = match (ports.is_empty(), lacking, open.is_empty()) {
+            (false, Some((reason, words)), _) => (false, reason, words),
+            (false, None, false) => (true, "Programmed", taken.unwrap_or_else(|| "every node serves it".to_owned())),
+            (false, None, true) => {
+                (false, "AddressNotAssigned", taken.unwrap_or_else(|| "no node is ready".to_owned()))
+            }
+            (true, ..) => (false, "Invalid", "no listener is served".to_owned()),
         };
         let listeners = self.listeners.iter().enumerate().map(|(at, one)| {
             let attached = attached.iter().filter(|place| **place == at).count();

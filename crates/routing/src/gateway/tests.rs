@@ -8,6 +8,8 @@ use crate::entrance::Entrance;
 use crate::source::Source;
 use crate::table::Asked;
 
+mod dedicated;
+
 /// Objects by plural, namespace and name.
 #[derive(Default)]
 struct Objects(Vec<(&'static str, Arc<Value>)>);

@@ -1,0 +1,108 @@
+//! Keeps the Service by which a Gateway has addresses of its own as [`routing::gateway::service`] wants it. Main function: [`keep`].
+//!
+//! What others add to it stays: ranges of clients, labels, annotations. It goes with its Gateway, which owns it.
+
+use api::kinds::read::items;
+use api::{kinds::service::SERVICE, meta};
+use routing::gateway::service::{name, wanted};
+use serde_json::{Value, json};
+
+use crate::{Action, Patch, Preconditions, Target, View, load_balancer::CLASS};
+
+/// The labels and annotations that were last written here, as JSON: those that the Gateway no longer has are taken away.
+const APPLIED: &str = "mesh.dev/last-applied";
+
+/// What has to be done about the Service of a Gateway of this class.
+pub(super) fn keep(view: &dyn View, gateway: &Value, class: &Value) -> Option<Action> {
+    let name = name(gateway);
+    let there = view.get(&SERVICE, &name.namespace, &name.name);
+    if meta::is_being_deleted(gateway) || there.as_deref().is_some_and(meta::is_being_deleted) {
+        return None;
+    }
+    let Some(there) = there else {
+        let object = completed(wanted(gateway, class)?);
+        return Some(Action::Create { kind: &SERVICE, namespace: name.namespace, object });
+    };
+    let (target, only) = (Target::of(&SERVICE, &there), Preconditions::unchanged(&there));
+    let Some(wanted) = wanted(gateway, class).map(completed) else {
+        let is_owned = meta::controller_of(&there).is_some_and(|owner| owner["uid"] == meta::uid(gateway));
+        return is_owned.then_some(Action::Delete { target, only, propagation: None });
+    };
+    let is_as_wanted = has(&there, &wanted);
+    (!is_as_wanted).then(|| Action::Patch { target, part: "", patch: Patch::Merge(patch(&there, wanted)), only })
+}
+
+/// No other load balancer could lead anywhere: there are no endpoints.
+fn completed(mut service: Value) -> Value {
+    service["spec"]["loadBalancerClass"] = CLASS.into();
+    let metadata = &mut service["metadata"];
+    let applied = json!({ "labels": metadata["labels"], "annotations": metadata["annotations"] });
+    metadata["annotations"][APPLIED] = applied.to_string().into();
+    service
+}
+
+/// Whether all that is wanted is there, beside what the API and others have added.
+fn has(there: &Value, wanted: &Value) -> bool {
+    match wanted {
+        Value::Object(fields) => fields.iter().all(|(name, wanted)| has(&there[name], wanted)),
+        Value::Array(all) => {
+            let there = items(there, "");
+            there.len() == all.len() && there.iter().zip(all).all(|(there, wanted)| has(there, wanted))
+        }
+        _ => there == wanted,
+    }
+}
+
+fn patch(there: &Value, mut wanted: Value) -> Value {
+    let applied = meta::annotation(there, APPLIED).and_then(|text| serde_json::from_str(text).ok());
+    let applied: Value = applied.unwrap_or_default();
+    for field in ["labels", "annotations"] {
+        let Some(now) = wanted["metadata"][field].as_object_mut() else { continue };
+        for (name, _) in applied[field].as_object().into_iter().flatten() {
+            now.entry(name.as_str()).or_insert(Value::Null);
+        }
+    }
+    wanted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::world::World;
+
+    fn class(addresses: &str) -> Value {
+        json!({
+            "metadata": { "annotations": { "mesh.dev/addresses": addresses } },
+            "spec": { "controllerName": routing::gateway::CONTROLLER },
+        })
+    }
+
+    fn gateway(port: u16, labels: Value) -> Value {
+        let listeners = json!([{ "port": port, "protocol": "HTTP" }, { "port": 53, "protocol": "UDP" }]);
+        json!({
+            "metadata": { "namespace": "d", "name": "a", "uid": "u" },
+            "spec": { "listeners": listeners, "infrastructure": { "labels": labels }, "addresses": [{ "value": "192.0.2.1" }] },
+        })
+    }
+
+    #[test]
+    fn the_service_follows_its_gateway() {
+        let (first, own) = (gateway(80, json!({ "team": "a" })), class("dedicated"));
+        assert!(keep(&World::default(), &first, &class("")).is_none());
+        let Some(Action::Create { mut object, .. }) = keep(&World::default(), &first, &own) else {
+            panic!("it is made")
+        };
+        assert_eq!(meta::annotation(&object, "metallb.io/loadBalancerIPs"), Some("192.0.2.1"));
+        assert_eq!(meta::label(&object, "team"), Some("a"));
+        object["spec"]["ports"][0]["targetPort"] = 80.into();
+        object["metadata"]["labels"]["other"] = "b".into();
+        let world = World::default().with(&SERVICE, "d", "gateway-a-u", object);
+        assert!(keep(&world, &first, &own).is_none(), "what others add is no change");
+        let changed = keep(&world, &gateway(81, json!({})), &own);
+        let Some(Action::Patch { patch: Patch::Merge(patch), .. }) = changed else { panic!("it is changed") };
+        assert_eq!(patch["spec"]["ports"], json!([{ "name": "tcp-81", "port": 81, "protocol": "TCP" }]));
+        let labels = &patch["metadata"]["labels"];
+        assert_eq!((labels.get("team"), labels.get("other")), (Some(&Value::Null), None));
+        assert!(matches!(keep(&world, &first, &class("")), Some(Action::Delete { .. })));
+    }
+}

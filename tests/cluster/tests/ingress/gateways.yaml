@@ -1,0 +1,20 @@
+# Two Gateways at one port, each with an address of its own; only one has a route.
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: { name: own, annotations: { mesh.dev/addresses: dedicated } }
+spec: { controllerName: mesh.dev/gateway }
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: { name: serves }
+spec: { gatewayClassName: own, listeners: [{ name: http, port: 80, protocol: HTTP }] }
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: { name: empty }
+spec: { gatewayClassName: own, listeners: [{ name: http, port: 80, protocol: HTTP }] }
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: { name: web }
+spec: { parentRefs: [{ name: serves }], rules: [{ backendRefs: [{ name: web, port: 80 }] }] }
