@@ -230,7 +230,11 @@ fn way(
     };
     let node = facts.node_of(pod);
     if node.is_some_and(|node| node.addresses.iter().any(|address| address.ip() == end.ip())) {
-        steps.push(Step::new(&format!("egress of {from}"), true, "a pod always reaches its own node"));
+        let at = format!("egress of {from}");
+        steps.push(match side((from, pod), Direction::Egress, (end.ip(), other)) {
+            denied @ Judgement::Denied(_) => judged(&at, denied),
+            _ => Step::new(&at, true, "a pod reaches its own node, unless an administrator denies it"),
+        });
     } else if !itself {
         steps.push(judged(&format!("egress of {from}"), side((from, pod), Direction::Egress, (end.ip(), other))));
     }

@@ -117,6 +117,13 @@ impl PodRules {
         serde_json::from_slice(json).map_err(|source| Unreadable { kind: "pod's rules", source })
     }
 
+    /// Those that count for what it sends to its own node. NetworkPolicies always allow that, so that the baseline is not asked where
+    /// one is about the pod.
+    pub(super) fn towards_node(&self) -> Self {
+        let baseline = if self.egress.is_some() { Rulings::default() } else { self.baseline.clone() };
+        Self { admin: self.admin.clone(), baseline, ..Self::default() }
+    }
+
     /// Whether any policy is about this pod.
     pub fn is_isolated(&self) -> bool {
         let ruled = [&self.admin, &self.baseline];

@@ -7,6 +7,7 @@ use super::batch::Batch;
 use super::chain::{self, Direction};
 use super::claims::Claims;
 use super::objects::{Allowed, Member, Peer, PodRules, Ports};
+use super::skeleton::TO_NODE;
 use crate::services::program::Element;
 use crate::services::{Facts, Family, ObjectKey};
 
@@ -143,16 +144,22 @@ impl Wants {
         let own = [&rules.egress, &rules.ingress].into_iter().flatten();
         wants.sets.extend(sets_of(own.flatten().chain(ruled.flat_map(|rule| &rule.connections))));
         for direction in [Direction::Egress, Direction::Ingress] {
-            let (verdict, chains) = chain::chains(direction, rules);
-            wants.chains.extend(chains.into_iter().map(|rules| (chain::name(direction, &rules), rules)));
-            let element = |ip: &IpAddr| Element::new(direction.map(), Family::of(ip), ip.to_string(), verdict.clone());
-            wants.elements.extend(rules.addresses.iter().map(element));
+            wants.lead(direction.map(), &rules.addresses, direction, rules);
         }
+        wants.lead(TO_NODE, &rules.addresses, Direction::Egress, &rules.towards_node());
         if rules.is_isolated() {
             let itself = |ip: &IpAddr| Element::new("selves", Family::of(ip), format!("{ip} . {ip}"), String::new());
             wants.elements.extend(rules.addresses.iter().map(itself));
         }
         wants
+    }
+
+    /// The chains of these rules, and the elements of a map that lead to them from these addresses.
+    fn lead(&mut self, map: &str, addresses: &[IpAddr], direction: Direction, rules: &PodRules) {
+        let (verdict, chains) = chain::chains(direction, rules);
+        self.chains.extend(chains.into_iter().map(|rules| (chain::name(direction, &rules), rules)));
+        let element = |ip: &IpAddr| Element::new(map, Family::of(ip), ip.to_string(), verdict.clone());
+        self.elements.extend(addresses.iter().map(element));
     }
 
     /// It wants its sets as well: the rules that name them may come later.

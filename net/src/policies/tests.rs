@@ -1,12 +1,12 @@
 //! The table as a state machine, and what the kernel makes of it: a node with pods in namespaces of its own, which needs root.
 
 use std::io::ErrorKind;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serde_json::{Value, json};
 
 use super::*;
-use crate::services::tests::lab::{Connection, Datagrams, Lab, ask, serve};
+use crate::services::tests::lab::{Connection, Datagrams, Lab, NODE, NODE_V6, ask, serve};
 use crate::services::tests::{facts, service, slice};
 use crate::services::{Nft, ObjectKey};
 
@@ -57,6 +57,7 @@ fn a_peer_is_an_element_and_a_pod_under_known_rules_as_well() {
             "add element inet mesh_policies egress4 { 10.42.0.3 : return }",
             "add element inet mesh_policies ingress4 { 10.42.0.3 : goto ingress_CHAIN }",
             "add element inet mesh_policies selves4 { 10.42.0.3 . 10.42.0.3 }",
+            "add element inet mesh_policies to_node4 { 10.42.0.3 : return }",
         ],
     );
     check(|table| table.set_rules(key("a"), rules("10.42.0.2", &from_set("ab"), &Value::Null)), &[]);
@@ -185,7 +186,7 @@ fn services_are_judged_by_who_answers_and_who_asks() {
         let range = json!({ "range": { "protocol": "TCP", "first": port, "last": port } });
         json!([{ "peer": { "set": "ab" }, "ports": [range] }])
     };
-    let node_port = format!("{}:30080", crate::services::tests::lab::NODE);
+    let node_port = format!("{NODE}:30080");
     for (port, passes) in [(80, false), (8080, true)] {
         pods.change(|table| {
             open(table, "b", b_ip);
@@ -199,6 +200,33 @@ fn services_are_judged_by_who_answers_and_who_asks() {
     assert_eq!(ask(&b, &node_port).unwrap(), format!("a {b_ip}"), "a pod is seen as itself");
     assert!(ask(&a, "10.43.0.5:80").is_ok(), "a pod reaches itself");
     is_dropped(ask(&a, &format!("{b_ip}:8080")));
+}
+
+#[test]
+fn only_administrators_keep_a_pod_from_its_own_node() {
+    let Some(mut pods) = Pods::start() else { return };
+    let (a, addresses) = pods.lab.dual_pod("a");
+    serve(&pods.lab.node, "node", 8080);
+    serve(&a, "a", 8080);
+    let deny =
+        json!({ "ingress": [], "egress": [{ "action": "deny", "connections": [{ "peer": "any", "ports": null }] }] });
+    // The first one finds pod and node unknown to each other, so that they have to ask for their neighbours.
+    for (mut rules, passes) in [
+        (json!({ "admin": deny }), false),
+        (json!({ "baseline": deny }), false),
+        (json!({ "baseline": deny, "egress": [] }), true),
+        (json!({ "egress": [] }), true),
+    ] {
+        rules["addresses"] = json!(addresses);
+        pods.change(|table| table.set_rules(key("a"), PodRules::read(rules.to_string().as_bytes()).ok()));
+        for address in &addresses {
+            assert!(ask(&pods.lab.node, &SocketAddr::new(*address, 8080).to_string()).is_ok(), "probes: {rules}");
+        }
+        for to in [format!("{NODE}:8080"), format!("[{NODE_V6}]:8080")] {
+            assert_eq!(ask(&a, &to).is_ok(), passes, "{to}: {rules}");
+        }
+    }
+    assert!(ask(&pods.lab.node, "10.42.0.1:8080").is_ok(), "the node is none of its pods");
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn the_last_step_names_what_drops_a_packet() {
     check("a/shop", "a/web:8081", false, "only-shop");
     check("a/shop", "10.43.0.5:81", false, "no port 81");
     check("a/shop", "192.0.2.1:443", true, "egress of a/shop: no policy");
-    check("a/other", "10.0.0.1:22", true, "always reaches its own node");
+    check("a/other", "10.0.0.1:22", true, "reaches its own node");
 }
 
 #[test]
@@ -97,12 +97,18 @@ fn a_name_is_asked_at_each_address_that_the_pod_can_ask() {
 #[test]
 fn an_administrators_rule_is_named() {
     let rule = json!({ "name": "no-web", "action": "Deny", "from": [{ "namespaces": {} }] });
-    let spec = json!({ "tier": "Admin", "subject": { "namespaces": {} }, "ingress": [rule] });
+    let ssh = json!({
+        "name": "no-ssh", "action": "Deny", "to": [{ "networks": ["10.0.0.0/24"] }],
+        "protocols": [{ "tcp": { "destinationPort": { "number": 22 } } }],
+    });
+    let spec = json!({ "tier": "Admin", "subject": { "namespaces": {} }, "ingress": [rule], "egress": [ssh] });
     let policy = ClusterPolicy::read(&json!({ "kind": "ClusterNetworkPolicy", "spec": spec })).unwrap();
     let facts = Facts { cluster: [("ClusterNetworkPolicy strict".to_owned(), policy)].into(), ..facts() };
-    let found = follow(&facts, "a/shop", "front:80", "tcp").unwrap();
-    let last = found.ways[0].steps.last().unwrap();
-    assert_eq!(last.why, "dropped: denied by ClusterNetworkPolicy strict (no-web)");
+    for (to, rule) in [("front:80", "no-web"), ("10.0.0.1:22", "no-ssh")] {
+        let found = follow(&facts, "a/shop", to, "tcp").unwrap();
+        let last = found.ways[0].steps.last().unwrap();
+        assert_eq!(last.why, format!("dropped: denied by ClusterNetworkPolicy strict ({rule})"));
+    }
 }
 
 #[test]
