@@ -2,6 +2,7 @@
 
 use std::{io, time::Duration};
 
+use api::status::Status;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::mpsc,
@@ -42,24 +43,10 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     let (mut streams, connection) = spdy::serve(io);
     let ending = if protocol == V4 { Ending::Status } else { Ending::Sentence };
     let speaking = async {
-        let mut wanted: Vec<&str> = vec!["error"];
-        let resized = command.tty && WITH_SIZES.contains(&protocol);
-        let rest =
-            [("stdin", command.stdin), ("stdout", command.stdout), ("stderr", command.stderr), ("resize", resized)];
-        wanted.extend(rest.iter().filter(|(_, wanted)| *wanted).map(|(name, _)| *name));
-        let mut opened = Vec::new();
-        let all = async {
-            while opened.len() < wanted.len() {
-                let Some(stream) = streams.recv().await else { break };
-                let name = stream.header("streamtype").to_owned();
-                match wanted.contains(&name.as_str()) {
-                    true => opened.push((name, stream)),
-                    false => stream.output.reset().await,
-                }
-            }
-        };
-        if timeout(HANDSHAKE_TIMEOUT, all).await.is_err() || opened.len() < wanted.len() {
-            return;
+        let (mut wanted, mut opened) = (wanted(protocol, command), Vec::new());
+        let _ = timeout(HANDSHAKE_TIMEOUT, accept(&mut streams, &mut wanted, &mut opened)).await;
+        if !wanted.is_empty() {
+            return give_up(&opened, &wanted, ending).await;
         }
         let (mut outputs, mut inputs) = (Vec::new(), Vec::new());
         for (name, stream) in opened {
@@ -109,6 +96,55 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     timeout(GOODBYE_TIMEOUT, connection).await.unwrap_or(Ok(()))
 }
 
+/// The streams that a client has to open.
+fn wanted(protocol: &str, command: &Command) -> Vec<&'static str> {
+    let resized = command.tty && WITH_SIZES.contains(&protocol);
+    let all = [
+        ("error", true),
+        ("stdin", command.stdin),
+        ("stdout", command.stdout),
+        ("stderr", command.stderr),
+        ("resize", resized),
+    ];
+    all.into_iter().filter_map(|(name, is_wanted)| is_wanted.then_some(name)).collect()
+}
+
+/// Takes streams until none is wanted any more, or the client goes.
+async fn accept(
+    streams: &mut mpsc::Receiver<spdy::Stream>,
+    wanted: &mut Vec<&'static str>,
+    opened: &mut Vec<(String, spdy::Stream)>,
+) {
+    while !wanted.is_empty() {
+        let Some(stream) = streams.recv().await else { return };
+        let name = stream.header("streamtype").to_owned();
+        match tick_off(wanted, &name) {
+            true => opened.push((name, stream)),
+            false => stream.output.reset().await,
+        }
+    }
+}
+
+/// Whether a stream was wanted; then it is no longer. client-go is told of a terminal twice, for the URL and for the streams, and opens
+/// `resize` or `stderr` by the second. Programs in which the two differ work with a kubelet, which only counts streams.
+fn tick_off(wanted: &mut Vec<&'static str>, name: &str) -> bool {
+    let is_last = |name: &str| matches!(name, "stderr" | "resize");
+    let place = wanted.iter().position(|one| *one == name || is_last(one) && is_last(name));
+    place.map(|place| wanted.remove(place)).is_some()
+}
+
+/// Says which streams are missing: a client takes silence for success.
+async fn give_up(opened: &[(String, spdy::Stream)], missing: &[&str], ending: Ending) {
+    let why = format!("timed out waiting for client to create streams: {}", missing.join(", "));
+    let told = ending.write(&Status::failure(400, "BadRequest", why, None));
+    if let (Some((_, stream)), Some(told)) = (opened.iter().find(|(name, _)| name == "error"), told) {
+        stream.output.data(told).await;
+    }
+    for (_, stream) in opened {
+        stream.output.finish().await;
+    }
+}
+
 /// Passes on what a client writes; its end ends the input, not the session.
 async fn read(is_stdin: bool, mut stream: spdy::Stream, input: mpsc::Sender<Incoming>) {
     while let Some(data) = stream.input.recv().await {
@@ -125,5 +161,28 @@ async fn read(is_stdin: bool, mut stream: spdy::Stream, input: mpsc::Sender<Inco
     if is_stdin {
         // Nobody listens to the end of what has ended.
         let _ = input.send(Incoming::StdinEnd).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_may_open_its_streams_as_if_it_had_asked_otherwise_for_a_terminal() {
+        let check = |tty: bool, opened: &[&str], missing: &[&str]| {
+            let mut wanted =
+                wanted(V4, &Command { command: Vec::new(), stdin: false, stdout: true, stderr: !tty, tty });
+            for name in opened {
+                tick_off(&mut wanted, name);
+            }
+            assert_eq!(wanted, missing, "{tty} {opened:?}");
+        };
+        for tty in [false, true] {
+            check(tty, &["error", "stdout", "stderr"], &[]);
+            check(tty, &["error", "stdout", "resize"], &[]);
+            check(tty, &["error", "error", "stdin", "stderr", "resize"], &["stdout"]);
+        }
+        check(true, &["error", "stdout"], &["resize"]);
     }
 }
