@@ -25,7 +25,7 @@ pub(crate) const KEPT: &str = "kept";
 /// How a kept file's name ends.
 pub(crate) const COMPRESSED: &str = "zst";
 
-/// Bytes of one file that are read: files are put aside at 10 MiB.
+/// Bytes of one file that are read: files are put aside at 10 MiB, in a flood at 25.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Bytes in which a file's first time is.

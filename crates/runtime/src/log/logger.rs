@@ -153,7 +153,8 @@ fn copy((mut from, stream): (File, Stream), file: &Mutex<RotatingFile>, audience
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(_) => 0,
         };
-        let time = line::format_time(clock::now());
+        let now = clock::now();
+        let time = line::format_time(now);
         if read == 0 {
             assembler.finish(&time, &mut entries);
         } else {
@@ -162,7 +163,7 @@ fn copy((mut from, stream): (File, Stream), file: &Mutex<RotatingFile>, audience
         audience.tell(stream, &buffer[..read]);
         if !entries.is_empty() {
             // Nobody could be told but the disk that is full.
-            let _ = file.lock().write(&entries);
+            let _ = file.lock().write(&entries, now);
             entries.clear();
         }
         if read == 0 {
