@@ -7,7 +7,7 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tracing::warn;
 
@@ -42,7 +42,7 @@ pub fn prepare(collected: &Path, log: &Path) -> io::Result<()> {
 /// # Errors
 /// Where it cannot.
 pub fn link(collected: &Path, log: &Path, [pod, namespace, container, id]: [&str; 4]) -> io::Result<()> {
-    let Ok(there) = fs::canonicalize(log.parent().unwrap_or(log)) else { return Ok(()) };
+    let Some(there) = log.parent().filter(|folder| folder.exists()).map(as_collected) else { return Ok(()) };
     let (file, folder) = (log.file_name().unwrap_or_default(), collected.join("containers"));
     let end = format!("-{id}.log");
     let mut name = format!("{pod}_{namespace}_{container}");
@@ -52,6 +52,13 @@ pub fn link(collected: &Path, log: &Path, [pod, namespace, container, id]: [&str
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
     }
+}
+
+/// A container's folder by its name among those that are collected. Links further up are not resolved: where `/var/log` is one, a
+/// collector's pod has what it leads to as `/var/log`, and under no other name.
+fn as_collected(folder: &Path) -> PathBuf {
+    let pod = folder.parent().and_then(|pod| fs::read_link(pod).ok());
+    pod.zip(folder.file_name()).map_or_else(|| folder.to_owned(), |(pod, container)| pod.join(container))
 }
 
 /// Removes the folder of a pod's logs, wherever it is.
@@ -119,5 +126,19 @@ mod tests {
         assert!(!dir.path().join("var-log").exists());
         remove(&dir.path().join("logs/pods/n_p_uid")).unwrap();
         assert!(!dir.path().join("logs/pods/n_p_uid").exists());
+    }
+
+    #[test]
+    fn links_stay_within_a_folder_that_is_a_link_itself() {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, collected) = (dir.path().join("logs/pods/n_p_uid/c/0.log"), dir.path().join("var-log"));
+        fs::create_dir(dir.path().join("other-disk")).unwrap();
+        symlink("other-disk", &collected).unwrap();
+        prepare(&collected, &log).unwrap();
+        link(&collected, &log, ["p", "n", "c", "id"]).unwrap();
+        let linked = collected.join("containers/p_n_c-id.log");
+        assert_eq!(fs::read_link(&linked).unwrap(), collected.join("pods/n_p_uid/c/0.log"));
+        clean(&collected);
+        assert!(fs::symlink_metadata(&linked).is_err());
     }
 }
