@@ -279,10 +279,9 @@ impl Rest {
                 }
             }
         }
-        if matchers
-            .iter()
-            .all(|one| one.operator != Operator::Is && one.operator != Operator::Matches || one.value.is_empty())
-        {
+        // One matcher has to ask that a label is there, as `{__name__!=""}` of Grafana's metrics browser does.
+        let is_positive = |one: &Matcher| matches!(one.operator, Operator::Is | Operator::Matches);
+        if matchers.iter().all(|one| is_positive(one) == one.value.is_empty()) {
             return Err(self.error("vector selector must contain at least one non-empty matcher"));
         }
         Ok(Selector { matchers, offset: 0 })

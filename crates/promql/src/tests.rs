@@ -189,6 +189,8 @@ fn what_is_not_served_is_named() {
     check(&"1+".repeat(9000), &invalid("it has more than 16384 bytes"));
     check("mem[5m] + 1", &invalid("an instant vector is expected, not a range: ask for its rate(), say"));
     check("{a=\"\"}", &invalid("6: parse error: vector selector must contain at least one non-empty matcher"));
+    check("{a!=\"b\"}", &invalid("8: parse error: vector selector must contain at least one non-empty matcher"));
+    check("count({zone!=\"\"})", "{} 2");
     check("sum(mem", &invalid("5: parse error: unexpected end of the query, expected \",\""));
     check_range(
         "mem[5m]",
