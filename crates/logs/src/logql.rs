@@ -67,7 +67,7 @@ impl<'a> Rest<'a> {
                 ("!~", Operator::MatchesNot),
             ];
             if let Some(operator) = self.one_of(&operators) {
-                filters.push(Filter { operator, pattern: self.text()? });
+                filters.push(self.filter(operator)?);
             } else if !self.stage(&mut matchers)? {
                 break;
             }
@@ -76,6 +76,16 @@ impl<'a> Rest<'a> {
         // Grafana adds one to each query that has no text yet.
         filters.retain(|filter| !(filter.pattern.is_empty() && filter.operator == Operator::Is));
         Ok((matchers, filters))
+    }
+
+    /// What follows a filter's operator: `"a"`, or `"a" or "b"`, of which a line has one or, where the operator denies, none.
+    fn filter(&mut self, operator: Operator) -> Result<Filter, ParseError> {
+        let mut patterns = vec![self.text()?];
+        while self.take("or") {
+            patterns.push(self.text()?);
+            self.bound(patterns.len())?;
+        }
+        Ok(any_of(operator, patterns))
     }
 
     /// `app="web"`.
@@ -113,14 +123,14 @@ impl<'a> Rest<'a> {
 
     /// A duration up to this sign, which is taken, too.
     fn duration(&mut self, end: &str) -> Result<SignedDuration, ParseError> {
-        let left = self.left().trim_start();
+        self.skip_blanks();
+        let left = self.left();
         let (text, _) = left.split_once(end).unwrap_or((left, ""));
         let span: Option<jiff::Span> = text.trim().parse().ok();
         let found = span.and_then(|span| span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok());
         let found = found.filter(|found| found.is_positive());
         let found =
             found.ok_or_else(|| self.error(&format!("a duration such as 5m is expected, not {:?}", text.trim())))?;
-        self.skip_blanks();
         self.at += text.len();
         self.take(end);
         Ok(found)
@@ -130,8 +140,13 @@ impl<'a> Rest<'a> {
         &self.query[self.at..]
     }
 
+    /// Comments are blanks, too.
     fn skip_blanks(&mut self) {
-        self.at = self.query.len() - self.left().trim_start().len();
+        let mut left = self.left().trim_start();
+        while left.starts_with('#') {
+            left = left.split_once('\n').map_or("", |(_, next)| next.trim_start());
+        }
+        self.at = self.query.len() - left.len();
     }
 
     fn is_over(&mut self) -> bool {
@@ -212,6 +227,19 @@ impl<'a> Rest<'a> {
     }
 }
 
+/// One filter for all patterns: several make an expression.
+fn any_of(operator: Operator, patterns: Vec<String>) -> Filter {
+    let patterns = match <[String; 1]>::try_from(patterns) {
+        Ok([pattern]) => return Filter { operator, pattern },
+        Err(patterns) => patterns,
+    };
+    let is_text = matches!(operator, Operator::Is | Operator::IsNot);
+    let part = |one: &String| if is_text { regex::escape(one) } else { format!("(?:{one})") };
+    let is_wanted = matches!(operator, Operator::Is | Operator::Matches);
+    let operator = if is_wanted { Operator::Matches } else { Operator::MatchesNot };
+    Filter { operator, pattern: patterns.iter().map(part).collect::<Vec<_>>().join("|") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -235,6 +263,8 @@ mod tests {
         check(r#"{a="b"} |= "x y" != `z` |~ "a\\d\"" !~ "q""#, r#"aIsb Isx y IsNotz Matchesa\d" MatchesNotq"#);
         check(r#"{a="b"} |= """#, "aIsb");
         check("{}", "");
+        check("# {c}\n{a=\"b\"} # d\n# e\n|= `#` #", "aIsb Is#");
+        check("{} |= `a.` or `b` !~ `(?i)c` or `d.`", r"Matchesa\.|b MatchesNot(?:(?i)c)|(?:d.)");
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub struct Counted {
 /// Whether a query is about numbers, not lines.
 #[must_use]
 pub fn is_of_numbers(query: &str) -> bool {
-    !query.trim_start().starts_with('{')
+    !Rest { query, at: 0 }.take("{")
 }
 
 /// How a count is named in the query that is left.
@@ -53,6 +53,11 @@ pub fn numbers(query: &str) -> Result<(String, Vec<Counted>), ParseError> {
     let (mut left, mut counts) = (String::new(), Vec::new());
     let mut rest = Rest { query, at: 0 };
     while !rest.left().is_empty() {
+        if rest.left().starts_with('#') {
+            rest.skip_blanks();
+            left.push(' ');
+            continue;
+        }
         let word =
             rest.left().find(|one: char| !one.is_ascii_alphanumeric() && one != '_').unwrap_or(rest.left().len());
         if word == 0 {
@@ -115,6 +120,7 @@ mod tests {
             assert_eq!(told, expect, "{query}");
         };
         check("vector(1)+vector(1)", "vector(1)+vector(1)");
+        check("# not {a}\nvector(1)", " vector(1)");
         check(
             r#"sum by (level, detected_level) (count_over_time({a="b"} |= "x" | drop __error__ [1m]))"#,
             "sum by (level, detected_level) (lines_0); a 1 1m 0s false false",
