@@ -24,7 +24,7 @@ use auth::Attributes;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use http::{Method, Response, header};
-use hyper::body::Incoming;
+use hyper::{body::Incoming, upgrade::OnUpgrade};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -37,6 +37,7 @@ use crate::{
     serve::{Head, Session, compress},
     state::ServerState,
     status::ApiError,
+    streams::events::Socket,
     trust::Lease,
 };
 
@@ -134,7 +135,7 @@ pub(crate) async fn answer(
     shared: &Arc<ServerState>,
     session: &Session,
     head: &Head,
-    body: Incoming,
+    (body, upgrade): (Incoming, Option<OnUpgrade>),
     lease: Lease,
 ) -> Result<Response<ReplyBody>, ApiError> {
     let nobody = User::default();
@@ -149,6 +150,10 @@ pub(crate) async fn answer(
     if let ["mesh", "v1", "logs"] = segments.as_slice() {
         // It lasts as long as the client wants, and takes a place among streams.
         return logs::answer(asked).await;
+    }
+    if let ["mesh", "loki", "api", "v1", "tail"] = segments.as_slice() {
+        let socket = Socket::agree(shared, head, upgrade)?;
+        return Ok(socket.send(loki::tail::messages(asked).await?));
     }
     if asked.query.flag("follow") && segments.as_slice() == ["mesh", "v1", "events"] {
         return events::answer(asked).await;

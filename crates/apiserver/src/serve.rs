@@ -189,7 +189,7 @@ async fn answered(
 ) -> Result<Response<ReplyBody>, ApiError> {
     let lease = shared.lease(session.certificate());
     if records::serves(&head.segments) {
-        return Box::pin(records::answer(shared, session, head, body, lease)).await;
+        return Box::pin(records::answer(shared, session, head, (body, upgrade), lease)).await;
     }
     let user = match authorized(shared, session, head, target, verb).await {
         Ok(user) => user,

@@ -20,7 +20,7 @@ use crate::{
     status::ApiError,
 };
 
-mod live;
+pub(super) mod live;
 
 /// Lines that are asked for at once.
 const PAGE_LINES: usize = 5_000;
@@ -58,7 +58,7 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
             Some((page.text, next))
         }
     });
-    let live = stream::iter(live).flat_map(live::Live::lines);
+    let live = stream::iter(live).flat_map(live::Live::news).map(|news| text(&news));
     let lines = pages.filter(|text| futures::future::ready(!text.is_empty())).chain(live);
     let lines = lines.take_until(asked.lease.ended().boxed()).map(move |part| {
         let _kept = &place;
@@ -148,6 +148,15 @@ impl Page {
         warn(&format!("the rest is missing: {error}"), &mut text);
         Self { text: text.into(), next: None, told: BTreeSet::new() }
     }
+}
+
+fn text(news: &live::News) -> Bytes {
+    let mut text = Vec::new();
+    match news {
+        live::News::Lines(found) => write(found, &mut text),
+        live::News::Warning(warning) => warn(warning, &mut text),
+    }
+    text.into()
 }
 
 fn write(found: &Answer, text: &mut Vec<u8>) {

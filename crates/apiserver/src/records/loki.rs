@@ -1,10 +1,10 @@
 //! Loki's API, as far as Grafana's Explore and its panels of logs ask: below `/mesh/loki/api/v1`, so that a data source is
 //! `https://<node>:6443/mesh`. Main function: [`answer`]. Spec: <https://grafana.com/docs/loki/latest/reference/loki-http-api/>.
 //!
-//! Events are a stream of their own, `{job="events"}`. Left out: live tailing, which has `/mesh/v1/logs`, and what looks for patterns and
-//! fields within lines.
+//! Events are a stream of their own, `{job="events"}`. Left out: what looks for patterns and fields within lines.
 
 mod numbers;
+pub(super) mod tail;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,26 +29,43 @@ const RANGE_DEFAULT: SignedDuration = SignedDuration::from_hours(1);
 
 /// Answers one of its paths.
 pub(super) async fn answer(asked: Asked<'_>, path: &[&str]) -> Result<Response<ReplyBody>, ApiError> {
-    let query = asked.query.get("query").unwrap_or_default();
     let value = match path {
         ["status", "buildinfo"] => json!({ "version": "3.0.0", "revision": "mesh" }),
         ["index", "stats"] => stats(&asked).await?,
-        _ => {
-            let data = match path {
-                ["query" | "query_range"] if !logql::is_of_numbers(query) => lines(&asked, query).await?,
-                ["query"] => numbers::instant(&asked, query).await?,
-                ["query_range"] => numbers::range(&asked, query).await?,
-                ["index", "volume"] => numbers::volume(&asked, query).await?,
-                ["index", "volume_range"] => numbers::volumes(&asked, query).await?,
-                ["labels" | "label"] => names(sources(&asked, "query").await?.sources),
-                ["label", name, "values"] => values(&sources(&asked, "query").await?.sources, name),
-                ["series"] => json!(sources(&asked, "match[]").await?.sources),
-                _ => return Err(ApiError::no_such_path()),
-            };
-            json!({ "status": "success", "data": data })
-        }
+        // Grafana's editor asks which fields parsers would find.
+        ["detected_fields"] => json!({ "fields": [] }),
+        ["detected_field", _, "values"] => json!({ "values": [] }),
+        _ => success(data(&asked, path).await?),
     };
     Ok(plain(200, "application/json", ReplyBody::Full(render::encode(Encoding::Json, &value))))
+}
+
+/// What was found, and what is to be told of nodes that are missing in it.
+type Found = (Value, Vec<String>);
+
+async fn data(asked: &Asked<'_>, path: &[&str]) -> Result<Found, ApiError> {
+    let query = asked.query.get("query").unwrap_or_default();
+    let data = match path {
+        ["query" | "query_range"] if !logql::is_of_numbers(query) => return lines(asked, query).await,
+        ["query"] => return numbers::instant(asked, query).await,
+        ["query_range"] => return numbers::range(asked, query).await,
+        ["index", "volume"] => return numbers::volume(asked, query).await,
+        ["index", "volume_range"] => return numbers::volumes(asked, query).await,
+        ["labels" | "label"] => names(sources(asked, "query").await?.sources),
+        ["label", name, "values"] => values(&sources(asked, "query").await?.sources, name),
+        ["series"] => json!(sources(asked, "match[]").await?.sources),
+        ["format_query"] => json!(query),
+        _ => return Err(ApiError::no_such_path()),
+    };
+    Ok((data, Vec::new()))
+}
+
+/// Grafana shows warnings that are beside the data, and none within.
+fn success((data, told): Found) -> Value {
+    match told.is_empty() {
+        true => json!({ "status": "success", "data": data }),
+        false => json!({ "status": "success", "data": data, "warnings": told }),
+    }
 }
 
 /// What a question is about, in the namespaces in which the user may read it.
@@ -121,16 +138,20 @@ fn refused(error: &logql::ParseError) -> ApiError {
     ApiError::bad_request(error.to_string())
 }
 
-async fn lines(asked: &Asked<'_>, query: &str) -> Result<Value, ApiError> {
-    let (matchers, filters) = logql::parse(query).map_err(|error| refused(&error))?;
+fn limit(asked: &Asked<'_>) -> Result<usize, ApiError> {
     let limit = asked.query.get("limit").map_or(Ok(LIMIT_DEFAULT), str::parse);
-    let limit = limit.map_err(|_| ApiError::bad_request("limit: it is no number"))?.min(LINES_MAX);
+    Ok(limit.map_err(|_| ApiError::bad_request("limit: it is no number"))?.min(LINES_MAX))
+}
+
+async fn lines(asked: &Asked<'_>, query: &str) -> Result<Found, ApiError> {
+    let (matchers, filters) = logql::parse(query).map_err(|error| refused(&error))?;
+    let limit = limit(asked)?;
     let newest = !asked.query.get("direction").is_some_and(|direction| direction.eq_ignore_ascii_case("forward"));
     let (since, until) = span(asked)?;
     let how = Question { limit, newest, since: Some(since), until: Some(until), ..Question::default() };
     let (found, told) = Scope::of(asked, matchers, filters, false).await?.search(asked, &how).await?;
     let streams = streams(found, limit, newest);
-    Ok(json!({ "resultType": "streams", "result": streams, "stats": {}, "warnings": told }))
+    Ok((json!({ "resultType": "streams", "result": streams, "stats": {} }), told))
 }
 
 /// Labels of a source, and of what it writes where.
@@ -220,5 +241,11 @@ mod tests {
         ]);
         assert_eq!(given, expect);
         assert_eq!(json!(streams(found, 1, true)), json!([expect[1]]));
+    }
+
+    #[test]
+    fn missing_nodes_are_told_beside_the_data() {
+        assert_eq!(success((json!([]), Vec::new())), json!({ "status": "success", "data": [] }));
+        assert_eq!(success((json!([]), vec!["n1 is missing".into()]))["warnings"], json!(["n1 is missing"]));
     }
 }

@@ -1,11 +1,13 @@
 //! A watch over a WebSocket, as browsers follow collections: a message for each event. Main item: [`answer`].
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
 use http::{Response, header};
 use hyper::upgrade::OnUpgrade;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     messages::{self, Form},
@@ -24,15 +26,32 @@ pub(crate) fn answer(
     let (true, ReplyBody::Stream(chunks)) = (is_json, watch.into_body()) else {
         return Err(ApiError::no_such_stream());
     };
-    let (_, response) = upgrade::agree(head, messages::PROTOCOLS, &[])?;
-    let upgrade = upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
-    let kept = Arc::clone(&shared.streams.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
-    let events = chunks.flat_map(move |chunk| {
-        let _kept = &kept;
-        stream::iter(lines(&chunk))
-    });
-    tokio::spawn(messages::send(upgrade, Form::Event, events.boxed()));
-    Ok(response)
+    Ok(Socket::agree(shared, head, upgrade)?.send(chunks.flat_map(|chunk| stream::iter(lines(&chunk))).boxed()))
+}
+
+/// A WebSocket for messages in JSON that was agreed on. It has a place among streams.
+pub(crate) struct Socket {
+    response: Response<ReplyBody>,
+    upgrade: OnUpgrade,
+    kept: OwnedSemaphorePermit,
+}
+
+impl Socket {
+    pub(crate) fn agree(shared: &ServerState, head: &Head, upgrade: Option<OnUpgrade>) -> Result<Self, ApiError> {
+        let (_, response) = upgrade::agree(head, messages::PROTOCOLS, &[])?;
+        let upgrade = upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
+        Ok(Self { response, upgrade, kept: shared.streams.place()? })
+    }
+
+    /// Sends these, once the client has the response.
+    pub(crate) fn send(self, all: BoxStream<'static, Bytes>) -> Response<ReplyBody> {
+        let Self { response, upgrade, kept } = self;
+        tokio::spawn(async move {
+            let _kept = kept;
+            messages::send(upgrade, Form::Event, all).await;
+        });
+        response
+    }
 }
 
 /// Events are lines, and come several at a time.

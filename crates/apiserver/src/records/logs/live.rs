@@ -21,8 +21,16 @@ const LOOK_PERIOD: Duration = Duration::from_secs(5);
 /// A part of a node's answer; `None` at its end.
 type Part = (String, Option<Result<Bytes, RecordsError>>);
 
+/// What who follows is told.
+pub(in crate::records) enum News {
+    /// Some lines of one node.
+    Lines(Answer),
+    /// A node's lines are missing from now on.
+    Warning(String),
+}
+
 /// What nodes are being followed.
-pub(super) struct Live {
+pub(in crate::records) struct Live {
     records: Arc<dyn Records>,
     question: Question,
     parts: SelectAll<BoxStream<'static, Part>>,
@@ -43,7 +51,7 @@ impl Live {
     ///
     /// # Errors
     /// 400 where the question is none.
-    pub(super) async fn open(
+    pub(in crate::records) async fn open(
         records: &Arc<dyn Records>,
         question: &Question,
         since: Timestamp,
@@ -103,41 +111,42 @@ impl Live {
         }
     }
 
-    /// The lines, without end.
-    pub(super) fn lines(self) -> impl Stream<Item = Bytes> + Send {
+    /// What is written and what goes missing, without end.
+    pub(in crate::records) fn news(self) -> impl Stream<Item = News> + Send {
         let mut ticks = interval(LOOK_PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         stream::unfold((self, ticks), |(mut live, mut ticks)| async move {
             loop {
-                let mut text = Vec::new();
-                live.warnings.drain(..).for_each(|warning| super::warn(&warning, &mut text));
-                if !text.is_empty() {
-                    return Some((text.into(), (live, ticks)));
+                if !live.warnings.is_empty() {
+                    return Some((News::Warning(live.warnings.remove(0)), (live, ticks)));
                 }
-                tokio::select! {
-                    Some((node, part)) = live.parts.next() => live.take(&node, part, &mut text),
-                    // The question was good a moment ago.
-                    _ = ticks.tick() => drop(live.look().await),
-                }
-                if !text.is_empty() {
-                    return Some((text.into(), (live, ticks)));
+                let found = tokio::select! {
+                    Some((node, part)) = live.parts.next() => live.take(&node, part),
+                    _ = ticks.tick() => {
+                        // The question was good a moment ago.
+                        let _ = live.look().await;
+                        None
+                    }
+                };
+                if let Some(found) = found.filter(|found| !found.lines.is_empty()) {
+                    return Some((News::Lines(found), (live, ticks)));
                 }
             }
         })
     }
 
-    fn take(&mut self, node: &str, part: Option<Result<Bytes, RecordsError>>, text: &mut Vec<u8>) {
-        let answer = match part.map(|part| gather::read::<Answer>(&part?)) {
-            Some(Ok(answer)) => answer,
-            Some(Err(error)) => return self.lost(node, &error.to_string()),
-            None => return self.lost(node, "it stopped"),
+    fn take(&mut self, node: &str, part: Option<Result<Bytes, RecordsError>>) -> Option<Answer> {
+        let read = match part {
+            Some(part) => part.and_then(|part| gather::read::<Answer>(&part)).map_err(|error| error.to_string()),
+            None => Err("it stopped".to_owned()),
         };
+        let answer = read.inspect_err(|why| self.lost(node, why)).ok()?;
         let last =
             answer.lines.iter().map(|line| line.time.as_str()).max().and_then(|time| time.parse::<Timestamp>().ok());
         if let (Some(last), Some(known)) = (last, self.nodes.get_mut(node)) {
             known.since = known.since.max(last.saturating_add(SignedDuration::from_nanos(1)).unwrap_or(last));
         }
-        super::write(&answer, text);
+        Some(answer)
     }
 }
 

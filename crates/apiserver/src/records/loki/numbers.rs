@@ -2,7 +2,7 @@
 //!
 //! Nodes count their own lines; what a query makes of the counts is Prometheus' language, and worked out as such.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ::logs::{
     LINES_MAX, Question,
@@ -11,11 +11,10 @@ use ::logs::{
 };
 use jiff::{SignedDuration, Timestamp};
 use promql::{Grid, Labels, NAME, Query, Series, Value as Figures};
-use serde_json::Value;
 
 use super::{
     super::{Asked, events, gather, prometheus, times},
-    Scope, labels, refused, span,
+    Found, Scope, labels, refused, span,
 };
 use crate::status::ApiError;
 
@@ -28,17 +27,23 @@ const STEPS_MAX: i64 = 11_000;
 const NANOS: i64 = 1_000_000;
 
 /// What a query says at one moment.
-pub(super) async fn instant(asked: &Asked<'_>, query: &str) -> Result<Value, ApiError> {
+pub(super) async fn instant(asked: &Asked<'_>, query: &str) -> Result<Found, ApiError> {
     let now = clock::now();
     let at = times::time(&asked.query, "time", now)?.unwrap_or(now);
     let grid = Grid { start: at.as_millisecond(), step: 1, count: 1 };
-    Ok(prometheus::instantly(run(asked, query, grid).await?, grid))
+    at_once(asked, query, grid).await
 }
 
 /// What it says over a range.
-pub(super) async fn range(asked: &Asked<'_>, query: &str) -> Result<Value, ApiError> {
+pub(super) async fn range(asked: &Asked<'_>, query: &str) -> Result<Found, ApiError> {
     let grid = grid(asked)?;
-    Ok(prometheus::over_time(run(asked, query, grid).await?, grid))
+    let (found, told) = run(asked, query, grid).await?;
+    Ok((prometheus::over_time(found, grid), told))
+}
+
+async fn at_once(asked: &Asked<'_>, query: &str, grid: Grid) -> Result<Found, ApiError> {
+    let (found, told) = run(asked, query, grid).await?;
+    Ok((prometheus::instantly(found, grid), told))
 }
 
 fn grid(asked: &Asked<'_>) -> Result<Grid, ApiError> {
@@ -63,17 +68,16 @@ fn grid(asked: &Asked<'_>) -> Result<Grid, ApiError> {
 }
 
 /// How many bytes were written in a time, by the labels that are asked for.
-pub(super) async fn volume(asked: &Asked<'_>, query: &str) -> Result<Value, ApiError> {
+pub(super) async fn volume(asked: &Asked<'_>, query: &str) -> Result<Found, ApiError> {
     let (since, until) = span(asked)?;
     let range = until.duration_since(since).as_secs().max(1);
     let grid = Grid { start: until.as_millisecond(), step: 1, count: 1 };
-    Ok(prometheus::instantly(run(asked, &of_volume(asked, query, range)?, grid).await?, grid))
+    at_once(asked, &of_volume(asked, query, range)?, grid).await
 }
 
 /// The same for each step.
-pub(super) async fn volumes(asked: &Asked<'_>, query: &str) -> Result<Value, ApiError> {
-    let grid = grid(asked)?;
-    Ok(prometheus::over_time(run(asked, &of_volume(asked, query, (grid.step / 1000).max(1))?, grid).await?, grid))
+pub(super) async fn volumes(asked: &Asked<'_>, query: &str) -> Result<Found, ApiError> {
+    range(asked, &of_volume(asked, query, (grid(asked)?.step / 1000).max(1))?).await
 }
 
 fn of_volume(asked: &Asked<'_>, query: &str, seconds: i64) -> Result<String, ApiError> {
@@ -84,14 +88,16 @@ fn of_volume(asked: &Asked<'_>, query: &str, seconds: i64) -> Result<String, Api
     Ok(format!("topk({limit}, sum by ({labels}) (bytes_over_time({query}[{seconds}s])))"))
 }
 
-async fn run(asked: &Asked<'_>, query: &str, grid: Grid) -> Result<Figures, ApiError> {
+async fn run(asked: &Asked<'_>, query: &str, grid: Grid) -> Result<(Figures, Vec<String>), ApiError> {
     let (left, counts) = logql::numbers(query).map_err(|error| refused(&error))?;
     let refuse = |error: promql::QueryError| ApiError::bad_request(error.to_string());
     let parsed = Query::parse(&left).map_err(refuse)?;
     let level = ["detected_level", "level"].into_iter().find(|label| left.contains(label));
-    let mut figures = Vec::new();
+    let (mut figures, mut told) = (Vec::new(), BTreeSet::new());
     for (place, counted) in counts.into_iter().enumerate() {
-        figures.extend(series(asked, &logql::name(place), counted, level, grid).await?);
+        let (series, warnings) = series(asked, &logql::name(place), counted, level, grid).await?;
+        figures.extend(series);
+        told.extend(warnings);
     }
     let running = tokio::task::spawn_blocking(move || parsed.run(grid, &figures));
     let mut found = running.await.map_err(ApiError::internal)?.map_err(refuse)?;
@@ -99,7 +105,7 @@ async fn run(asked: &Asked<'_>, query: &str, grid: Grid) -> Result<Figures, ApiE
         // The name was only ours.
         rows.iter_mut().for_each(|row| drop(row.labels.remove(NAME)));
     }
-    Ok(found)
+    Ok((found, told.into_iter().collect()))
 }
 
 /// What was counted, as figures of this name with a value for each step.
@@ -109,7 +115,7 @@ async fn series(
     counted: Counted,
     level: Option<&str>,
     grid: Grid,
-) -> Result<Vec<Series>, ApiError> {
+) -> Result<(Vec<Series>, Vec<String>), ApiError> {
     let Counted { matchers, filters, range, offset, bytes, per_second } = counted;
     let scope = Scope::of(asked, matchers, filters, false).await?;
     let nanos = |duration: SignedDuration| i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX);
@@ -124,7 +130,8 @@ async fn series(
     };
     let by = if per_second { range.as_secs_f64() } else { 1.0 };
     let mut all: BTreeMap<Labels, Vec<f64>> = BTreeMap::new();
-    for one in counts(asked, &scope, count).await?.series {
+    let (counts, told) = counts(asked, &scope, count).await?;
+    for one in counts.series {
         let mut labels = labels(&one.source, one.is_error);
         labels.insert(NAME.to_owned(), name.to_owned());
         labels.extend(level.map(|label| (label.to_owned(), one.level)));
@@ -134,23 +141,24 @@ async fn series(
     // Where nothing was written there is no number.
     let points =
         |values: Vec<f64>| grid.times().zip(values).map(|(at, value)| (at, Some(value).filter(|value| *value > 0.0)));
-    Ok(all.into_iter().map(|(labels, values)| Series { labels, points: points(values).collect() }).collect())
+    Ok((all.into_iter().map(|(labels, values)| Series { labels, points: points(values).collect() }).collect(), told))
 }
 
-async fn counts(asked: &Asked<'_>, scope: &Scope, count: Count) -> Result<Counts, ApiError> {
-    let mut all = Counts::default();
+async fn counts(asked: &Asked<'_>, scope: &Scope, count: Count) -> Result<(Counts, Vec<String>), ApiError> {
+    let (mut all, mut told) = (Counts::default(), Vec::new());
     if let Some(lines) = &scope.lines {
         let ask = super::super::Question::Counts(Count { lines: lines.clone(), ..count.clone() });
         let records = asked.shared.archive.records()?;
-        gather::all(&*records, &ask, (gather::read, Counts::extend), |part| all.extend(part)).await?;
+        told = gather::all(&*records, &ask, (gather::read, Counts::extend), |part| all.extend(part)).await?;
     }
     let span: Option<(Timestamp, Timestamp)> = Tally::span(&count);
     if let (Some(events), Some((since, until))) = (&scope.events, span) {
         let how = Question { since: Some(since), until: Some(until), limit: LINES_MAX, newest: true, ..events.clone() };
-        let (found, _) = events::search(asked, events::newest(asked).await?, &how).await?;
+        let (found, warnings) = events::search(asked, events::newest(asked).await?, &how).await?;
         all.extend(count::of(&found, &count));
+        told.extend(warnings);
     }
     // A node elsewhere may be wrong about its places.
     all.series.iter_mut().for_each(|one| one.values.retain(|(step, _)| *step < count.steps));
-    Ok(all)
+    Ok((all, told))
 }
