@@ -55,6 +55,13 @@ pub const FEED_PATIENCE: Duration = Duration::from_secs(20);
 /// at all members then, so that what a second of joining costs a node does not grow with the cluster.
 const GATHER_PER_MEMBER: Duration = Duration::from_millis(1);
 
+/// Where more members than these are news after that, a crowd is joining, and news waits so many times as long again.
+const CROWD: usize = 8;
+const CROWD_GATHERS: u32 = 4;
+
+/// The longest wait for more news: until it is over, a new member's pods are not reached. With [`FEED_PATIENCE`] it ends before the asker gives up.
+const GATHER_MAX: Duration = Duration::from_secs(4);
+
 /// What is said of a state without a cluster.
 const UNFOUNDED: &str = "the cluster is not founded here";
 
@@ -211,12 +218,23 @@ impl Rpc {
             Err(_) => true,
         });
         // Either way the newest is told.
-        if timeout(FEED_PATIENCE, told).await == Ok(true) {
-            // Where hundreds join at once, nobody is told of each.
-            let members = self.context.peers.load().iter().count();
-            sleep(GATHER_PER_MEMBER * u32::try_from(members).unwrap_or(u32::MAX)).await;
+        let is_news = timeout(FEED_PATIENCE, told).await == Ok(true);
+        // Who knows nothing yet cannot start without it.
+        if is_news && seen > Revision(0) {
+            self.gather(seen).await?;
         }
         self.context.view().await
+    }
+
+    /// Where hundreds join at once, nobody is told of each.
+    async fn gather(&self, seen: Revision) -> Result<(), Error> {
+        let members = u32::try_from(self.context.peers.load().iter().count()).unwrap_or(u32::MAX);
+        let first = (GATHER_PER_MEMBER * members).min(GATHER_MAX);
+        sleep(first).await;
+        if member::count_changed(&self.context.view().await?, seen) > CROWD {
+            sleep((first * CROWD_GATHERS).min(GATHER_MAX - first)).await;
+        }
+        Ok(())
     }
 }
 

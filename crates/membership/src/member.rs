@@ -129,6 +129,11 @@ pub fn are_unchanged(view: &View, since: Revision, count: usize) -> bool {
     records.all(|record| record.modified <= since) && seen == count
 }
 
+/// How many were written after that revision.
+pub fn count_changed(view: &View, after: Revision) -> usize {
+    view.range(keys::MEMBERS, None).filter(|record| record.modified > after).count()
+}
+
 /// How many there are.
 pub fn count(view: &View) -> usize {
     view.range(keys::MEMBERS, None).count()
