@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use membership::{Member, NodeId};
-use net::services::frontend::{Verdict, verdicts};
+use net::pod::overlay_address;
+use net::services::frontend::{Verdict, to_proxy, verdicts};
 use net::services::{self, Frontend, ObjectKey, Service, Slice, Topology};
 use network_policy::{ClusterPolicy, Direction, End, Judgement, Pod, Policy, Protocol, judge_all};
 use serde::{Deserialize, Serialize};
@@ -193,7 +194,15 @@ fn served(facts: &Facts, key: &ObjectKey, service: &Service, front: Frontend, so
         let first = vec![Step::new(&at, true, "every node answers it itself")];
         return Ends::At { first, ends: vec![SocketAddr::new(front.address, front.port)] };
     }
-    match verdicts(service, &slices, &around.unwrap_or_default()).remove(&front) {
+    let mut fronts = match service.is_gateway {
+        true => to_proxy(service, &source.into_iter().flat_map(overlay_addresses).collect::<Vec<_>>()),
+        false => verdicts(service, &slices, &around.unwrap_or_default()),
+    };
+    match fronts.remove(&front) {
+        Some(Verdict::Serve { endpoints, .. }) if service.is_gateway => {
+            let why = "it is a Gateway's: the proxy of the pod's own node answers";
+            Ends::At { first: vec![Step::new(&at, true, why)], ends: endpoints }
+        }
         Some(Verdict::Serve { endpoints, .. }) => {
             let why = format!("{} port {} has endpoints: {}", front.address, front.port, endpoints.len());
             Ends::At { first: vec![Step::new(&at, true, why)], ends: endpoints }
@@ -206,6 +215,14 @@ fn served(facts: &Facts, key: &ObjectKey, service: &Service, front: Frontend, so
             Ends::Nowhere(Step::new(&at, false, format!("it has no port {} over this protocol: refused", front.port)))
         }
     }
+}
+
+fn overlay_addresses(node: &Member) -> impl Iterator<Item = IpAddr> {
+    node.pod_ranges.iter().copied().filter_map(overlay_address)
+}
+
+fn has_address(node: &Member, address: IpAddr) -> bool {
+    node.addresses.iter().map(SocketAddr::ip).chain(overlay_addresses(node)).any(|own| own == address)
 }
 
 /// One way: out by the pod's policies, over the tunnel, in by the other's.
@@ -228,8 +245,8 @@ fn way(
         let subject = (labels(subject.0), subject.1);
         judge_all(&facts.cluster, policies, subject, direction, End { address, pod: peer }, port)
     };
-    let node = facts.node_of(pod);
-    if node.is_some_and(|node| node.addresses.iter().any(|address| address.ip() == end.ip())) {
+    // The cluster's DNS is judged as a pod, though the node answers.
+    if other.is_none() && facts.node_of(pod).is_some_and(|node| has_address(node, end.ip())) {
         let at = format!("egress of {from}");
         steps.push(match side((from, pod), Direction::Egress, (end.ip(), other)) {
             denied @ Judgement::Denied(_) => judged(&at, denied),

@@ -121,7 +121,8 @@ pub fn verdicts(service: &Service, slices: &[&Slice], around: &Topology) -> BTre
 }
 
 /// All fronts of a Gateway's Service; `node`: this node's overlay addresses. The proxy sees the client's own address.
-pub(super) fn to_proxy(service: &Service, node: &[IpAddr]) -> BTreeMap<Frontend, Verdict> {
+#[must_use]
+pub fn to_proxy(service: &Service, node: &[IpAddr]) -> BTreeMap<Frontend, Verdict> {
     let mut all = BTreeMap::new();
     let ports = service.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
     for (port, own) in ports.flat_map(|port| node.iter().map(move |own| (port, own))) {

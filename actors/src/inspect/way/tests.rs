@@ -95,6 +95,16 @@ fn a_name_is_asked_at_each_address_that_the_pod_can_ask() {
 }
 
 #[test]
+fn a_gateways_service_leads_to_the_proxy_of_the_pods_node() {
+    let mut facts = facts();
+    facts.services.values_mut().for_each(|service| service.is_gateway = true);
+    let found = follow(&facts, "a/other", "front:80", "tcp").unwrap();
+    let [way] = &found.ways[..] else { panic!("one way") };
+    assert_eq!((&*way.end, way.reached), ("10.42.0.1:7445", true));
+    assert!(way.steps[1].why.contains("reaches its own node"));
+}
+
+#[test]
 fn an_administrators_rule_is_named() {
     let rule = json!({ "name": "no-web", "action": "Deny", "from": [{ "namespaces": {} }] });
     let ssh = json!({
