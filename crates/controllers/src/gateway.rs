@@ -92,7 +92,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 fn keep_service(view: &dyn View, key: &Key) -> Option<Action> {
     let (name, seen) = (key.name.strip_prefix("gateways/")?, Seen(view));
     let gateway = seen.get("gateways", &Name::new(&key.namespace, name))?;
-    let class = seen.get("gatewayclasses", &Name::new("", text(&gateway, "/spec/gatewayClassName")))?;
+    let class = seen.get("gatewayclasses", &routing::gateway::class_of(&gateway))?;
     service::keep(view, &gateway, &class)
 }
 

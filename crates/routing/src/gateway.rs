@@ -52,6 +52,12 @@ pub struct Said {
     pub status: Value,
 }
 
+/// The class that a Gateway names.
+#[must_use]
+pub fn class_of(gateway: &Value) -> Name {
+    Name::new("", text(gateway, "/spec/gatewayClassName"))
+}
+
 /// A condition of an object, as of now.
 fn condition(kind: &str, holds: bool, reason: &str, message: &str, object: &Value) -> Value {
     json!({

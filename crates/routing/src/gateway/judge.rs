@@ -7,13 +7,12 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::kinds::read::text;
 use imbl::{OrdMap, OrdSet};
 use serde_json::{Value, json};
 
 use super::attach::{self, Attached};
 use super::listener::Gateway;
-use super::{PLURALS, Said, World, class};
+use super::{PLURALS, Said, World, class, class_of};
 use crate::entrance::Entrance;
 use crate::source::{Name, Source};
 
@@ -165,7 +164,7 @@ impl Judge {
     fn judge_gateway(&mut self, world: &dyn World, key: &Key) {
         let looking = Looking::new(world);
         let ours = looking.get(GATEWAYS, &key.name).and_then(|one| {
-            let class = looking.get(CLASSES, &Name::new("", text(&one, "/spec/gatewayClassName")))?;
+            let class = looking.get(CLASSES, &class_of(&one))?;
             class::is_ours(&class).then(|| Gateway::read(one, &class, &looking))
         });
         match ours {
