@@ -1,6 +1,6 @@
 //! A container prints 60 MiB while `mesh` is dead: it does not block, and no line is lost. Bounded by bytes, not by time.
 //!
-//! Spec: <https://kubernetes.io/docs/concepts/cluster-administration/logging/#log-rotation>: five files of 10 MiB are kept. What
+//! Spec: <https://kubernetes.io/docs/concepts/cluster-administration/logging/#log-rotation>: what five files of 10 MiB hold is kept. What
 //! rotation removes by that policy is looked at before it goes: the test holds each file open from when it was put aside.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,8 +23,9 @@ const LINES: usize = 20_480;
 /// Chapters printed while `mesh` is dead.
 const CHAPTERS: usize = 3;
 
-/// Files kept, with the one being written.
+/// Most files that are kept, with the one being written, and most bytes in all: a flood makes fewer and larger ones.
 const FILES: usize = 5;
+const BYTES: u64 = 50 << 20;
 
 /// How long a chapter may take on a busy machine; it takes a second on an idle one.
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -166,7 +167,10 @@ impl Files {
         })?;
         let (there, held) = (aside(log)?, self.0.keys().copied().collect::<Vec<_>>());
         ensure!(held.iter().copied().eq(1..=held.len() as u64), "a file was missed: {held:?}");
-        ensure!(there.len() + 1 == FILES && held.len() > there.len(), "{there:?} are kept, of {held:?}");
+        ensure!(there.len() < FILES && held.len() > there.len(), "{there:?} are kept, of {held:?}");
+        let sizes = there.values().map(PathBuf::as_path).chain([log]).map(|path| Ok(fs::metadata(path)?.len()));
+        let bytes = sizes.sum::<Result<u64>>()?;
+        ensure!(bytes <= BYTES, "{bytes} bytes are kept");
         let mut numbers = Vec::new();
         for file in self.0.values() {
             numbers.extend(entries(file)?);
