@@ -9,6 +9,7 @@ mod serve;
 mod wire;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, Place, Process, StreamError};
 use async_trait::async_trait;
@@ -21,6 +22,10 @@ pub use serve::serve;
 pub use wire::METHODS;
 
 use crate::context::Context;
+use crate::echo;
+
+/// How long a node is given to show that the connection to it stands; then it is asked all the same.
+const ECHO_LIMIT: Duration = Duration::from_secs(1);
 
 /// All nodes that run pods.
 pub struct Nodes {
@@ -39,42 +44,46 @@ impl Nodes {
         Self { context }
     }
 
-    fn way(&self, place: &Place) -> Result<Way, StreamError> {
+    async fn way(&self, place: &Place) -> Result<Way, StreamError> {
         if place.node == self.context.name {
             return Ok(Way::Here);
         }
         let peers = self.context.peers.load();
-        let peer = peers.iter().find(|peer| peer.name == place.node);
+        let node = peers.iter().find(|peer| peer.name == place.node).map(|peer| peer.id);
         let missing = || StreamError::Unreachable(format!("node {:?} is no member of this cluster", place.node));
-        peer.map(|peer| Way::There(peer.id)).ok_or_else(missing)
+        let node = node.ok_or_else(missing)?;
+        // A connection to a process that has ended stands until its successor refuses a packet. That must not be one of a command, which
+        // cannot be sent twice.
+        let _ = echo::ask(&self.context, node, ECHO_LIMIT).await;
+        Ok(Way::There(node))
     }
 }
 
 #[async_trait]
 impl Kubelets for Nodes {
     async fn logs(&self, place: &Place, options: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
-        match self.way(place)? {
+        match self.way(place).await? {
             Way::Here => self.context.streams.logs(place, options).await,
             Way::There(node) => remote::logs(&self.context.endpoint, node, place, options).await,
         }
     }
 
     async fn exec(&self, place: &Place, command: &Command) -> Result<Process, StreamError> {
-        match self.way(place)? {
+        match self.way(place).await? {
             Way::Here => self.context.streams.exec(place, command).await,
             Way::There(node) => remote::exec(&self.context.endpoint, node, place, command).await,
         }
     }
 
     async fn attach(&self, place: &Place, command: &Command) -> Result<Process, StreamError> {
-        match self.way(place)? {
+        match self.way(place).await? {
             Way::Here => self.context.streams.attach(place, command).await,
             Way::There(node) => remote::attach(&self.context.endpoint, node, place, command).await,
         }
     }
 
     async fn port_forward(&self, place: &Place, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
-        match self.way(place)? {
+        match self.way(place).await? {
             Way::Here => self.context.streams.port_forward(place, port).await,
             Way::There(node) => remote::port_forward(&self.context.endpoint, node, place, port).await,
         }
