@@ -10,6 +10,9 @@ use super::{CONTROLLER, condition};
 /// With the value `dedicated`, each Gateway of the class has addresses of its own.
 const ADDRESSES: &str = "mesh.dev/addresses";
 
+/// Its values that mean the nodes' addresses. Any other counts as `dedicated`: a slip must neither take addresses away nor open routes at the nodes'.
+const SHARED: [&str; 2] = ["", "shared"];
+
 /// By the names that upstream's conformance suite runs its tests for.
 const FEATURES: &[&str] = &[
     "GRPCRoute",
@@ -62,7 +65,18 @@ pub(super) fn is_ours(class: &Value) -> bool {
 
 /// Whether it is ours, and gives each Gateway addresses of its own.
 pub(super) fn is_dedicated(class: &Value) -> bool {
-    is_ours(class) && meta::annotation(class, ADDRESSES) == Some("dedicated")
+    is_ours(class) && !SHARED.contains(&addresses(class))
+}
+
+fn addresses(class: &Value) -> &str {
+    meta::annotation(class, ADDRESSES).unwrap_or_default()
+}
+
+fn message(class: &Value) -> String {
+    match addresses(class) {
+        value if value == "dedicated" || SHARED.contains(&value) => "Mesh serves Gateways of this class".to_owned(),
+        value => format!("{ADDRESSES}: {value:?} is taken for `dedicated`: write that, or `shared`"),
+    }
 }
 
 /// Of a class of ours.
@@ -71,7 +85,21 @@ pub(super) fn status(class: &Value) -> Value {
     // The API wants them in order.
     features.sort_unstable();
     json!({
-        "conditions": [condition("Accepted", true, "Accepted", "Mesh serves Gateways of this class", class)],
+        "conditions": [condition("Accepted", true, "Accepted", &message(class), class)],
         "supportedFeatures": features.iter().map(|name| json!({ "name": name })).collect::<Vec<_>>(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slip_in_the_annotation_is_named_and_costs_no_address() {
+        for (value, expect) in [("shared", (false, false)), ("dedicated", (true, false)), ("Dedicatd", (true, true))] {
+            let class = json!({ "metadata": { "annotations": { ADDRESSES: value } }, "spec": { "controllerName": CONTROLLER } });
+            let is_named = text(&status(&class), "/conditions/0/message").contains(value);
+            assert_eq!((is_dedicated(&class), is_named), expect, "{value}");
+        }
+    }
 }
