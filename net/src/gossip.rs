@@ -11,6 +11,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     sync::Arc,
     time::Duration,
 };
@@ -19,7 +20,7 @@ use chitchat::{ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig
 use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,
-    time::{MissedTickBehavior, interval, sleep},
+    time::sleep,
 };
 use tracing::{error, warn};
 
@@ -255,8 +256,7 @@ impl Runner {
         let (mut changes, mut voters_only) = (self.peers.changes(), self.config.voters_only.clone());
         let ended = handle.termination_watcher();
         tokio::pin!(ended);
-        let mut calls = interval(PULSE_PERIOD);
-        calls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut calls = pin!(sleep(Duration::ZERO));
         let mut turn = 0;
         #[cfg(test)]
         let fault = self.fault.clone();
@@ -269,7 +269,8 @@ impl Runner {
                 Ok(()) = seen.changed() => {}
                 Ok(()) = changes.changed() => self.call(handle, &mut turn),
                 Ok(()) = voters_only.changed() => {}
-                _ = calls.tick() => {
+                () = &mut calls => {
+                    calls.set(clock::tick(PULSE_PERIOD));
                     self.pulse(handle);
                     self.call(handle, &mut turn);
                 }

@@ -18,11 +18,11 @@ const APPEND_ENTRIES: u64 = 1024;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// How often a leader shows itself.
+    /// How often a leader shows itself while it is needed.
     pub heartbeat: Duration,
     /// The longer one is the leader's lease: who hears it no more for so long campaigns, in turns of a fifth of the shorter one. With
     /// 150 and 300 ms: 330 ms after the last sign of life, and 360 ms. Where nobody is elected, the next try comes after a time
-    /// drawn between the two.
+    /// drawn between the two. While nobody writes or reads, a leader is missed half a second later.
     pub election_timeout: (Duration, Duration),
     /// How long a linearizable read looks for a quorum.
     pub read_timeout: Duration,
@@ -78,6 +78,16 @@ impl Config {
     /// The leader's lease: nobody campaigns within it.
     pub(crate) fn lease(&self) -> Duration {
         self.election_timeout.1
+    }
+
+    /// How often a leader shows itself that nobody needs: just within its lease, so that candidates are still refused.
+    pub(crate) fn heartbeat_at_rest(&self) -> Duration {
+        self.lease().saturating_sub(self.heartbeat / 2).max(self.heartbeat)
+    }
+
+    /// How long such a one may go unheard: as at other times, two of its signs may be lost.
+    pub(crate) fn lease_at_rest(&self) -> Duration {
+        self.lease() + self.heartbeat_at_rest() * 2
     }
 
     pub(crate) fn raft(&self) -> Result<RaftConfig, ConfigError> {

@@ -3,7 +3,7 @@
 //! openraft has a leader call each follower ten times a second and await the answers, which was half of what a voter did at rest. Here it sends
 //! [pulses](net::Dial::pulse), which nobody answers, and calls once a second. The answers tell whether the pulses arrive; where they do not, as
 //! with a release that does not know them, it calls as often as it would pulse. Whoever hears no leader for the length of the lease campaigns, in
-//! turns, so that two seldom do at once. Why so: ADR 084.
+//! turns, so that two seldom do at once; somewhat later where nobody [needs](crate::need) one. Why so: ADR 084.
 
 use std::{sync::Arc, time::Duration};
 
@@ -125,7 +125,7 @@ impl Clock {
     /// Campaigns where no leader is heard; tells after how long to look again.
     async fn attend(&mut self) -> Result<Duration, Ended> {
         self.called = None;
-        let (inner, lease) = (&self.inner, self.inner.config.lease());
+        let (inner, lease, rest) = (&self.inner, self.inner.config.lease(), self.inner.config.lease_at_rest());
         let left =
             |until: Instant| Some(until.saturating_duration_since(Instant::now())).filter(|left| !left.is_zero());
         if let Some(left) = inner.pulses.heard().and_then(|at| left(at + lease)) {
@@ -139,12 +139,23 @@ impl Clock {
         if let Some(left) = left(due.max(self.next.unwrap_or(due))) {
             return Ok(left);
         }
+        if let Some(left) =
+            heard.filter(|at| vote.committed && self.is_at_rest(*at)).and_then(|at| left(at + rest + wait))
+        {
+            // Somebody may come at any moment.
+            return Ok(left.min(wait));
+        }
         self.draw = draw(&inner.config);
         self.next = Some(Instant::now() + self.draw);
         if inner.standings.may_vote() {
             inner.raft.trigger().elect(true).await?;
         }
         Ok(self.draw)
+    }
+
+    /// Whether nobody has needed the leader since just before it was heard last.
+    fn is_at_rest(&self, heard: Instant) -> bool {
+        !self.inner.need.is_within(heard.elapsed() + self.inner.config.heartbeat)
     }
 
     /// How long after the lease of this leader it is this node's turn: later than those with smaller ids.
@@ -163,9 +174,9 @@ fn draw(config: &Config) -> Duration {
 /// Whether a leader that no quorum has answered for so long holds still for now: followers that hear it although it does not hear them can elect
 /// another meanwhile.
 fn is_silent(unanswered: Duration, config: &Config) -> bool {
-    let lease = config.lease();
+    let (lease, still) = (config.lease(), config.lease_at_rest() + config.lease());
     let over = unanswered.checked_sub(WORD_LASTS + lease);
-    over.is_some_and(|over| (over.as_millis() / (2 * lease).as_millis().max(1)).is_multiple_of(2))
+    over.is_some_and(|over| (over.as_millis() / still.as_millis().max(1)).is_multiple_of(2))
 }
 
 #[cfg(test)]
@@ -175,7 +186,7 @@ mod tests {
     #[test]
     fn a_leader_that_nobody_answers_holds_still_now_and_then() {
         let config = Config::default();
-        for (unanswered, expect) in [(0, false), (1799, false), (1800, true), (2399, true), (2400, false), (3000, true)]
+        for (unanswered, expect) in [(0, false), (1799, false), (1800, true), (2899, true), (2900, false), (4000, true)]
         {
             assert_eq!(is_silent(Duration::from_millis(unanswered), &config), expect, "{unanswered} ms");
         }

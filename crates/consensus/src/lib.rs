@@ -20,6 +20,7 @@ mod log;
 mod machine;
 mod media;
 mod membership;
+mod need;
 mod node;
 mod pacemaker;
 mod peers;

@@ -1,9 +1,9 @@
 //! Sends a leader's signs of life, for as long as it is told to. Main type: [`Pacemaker`].
 //!
 //! It has a thread that does nothing else: a leader whose runtime is busy for a moment is not replaced, and one at rest does not wake its runtime
-//! ten times a second.
+//! for each.
 
-use std::{sync::Arc, thread};
+use std::{sync::Arc, thread, time::Duration};
 
 use net::{NodeId, Protocol};
 use tokio::{sync::watch, time::Instant};
@@ -26,20 +26,22 @@ pub(crate) struct Pacemaker(watch::Sender<Beat>);
 impl Pacemaker {
     /// In a simulation, and where no thread is to be had, it is a task.
     pub(crate) fn start(inner: &Arc<Inner>, beat: Beat) -> Self {
-        let ((told, beat), period, inner_weak) = (watch::channel(beat), inner.config.heartbeat, Arc::downgrade(inner));
+        let ((told, beat), inner_weak) = (watch::channel(beat), Arc::downgrade(inner));
+        // Tells when the next is due.
         let send = move || {
-            let inner = inner_weak.upgrade().filter(|_| beat.has_changed().is_ok());
-            inner.map(|inner| beat.borrow().send(&inner)).is_some()
+            let inner = inner_weak.upgrade().filter(|_| beat.has_changed().is_ok())?;
+            beat.borrow().send(&inner);
+            Some(period(&inner))
         };
         let in_thread = send.clone();
         let run = move || {
-            while in_thread() {
+            while let Some(period) = in_thread() {
                 thread::sleep(clock::until_tick(period));
             }
         };
         if !inner.blocks || thread::Builder::new().name("pacemaker".into()).spawn(run).is_err() {
             tokio::spawn(async move {
-                while send() {
+                while let Some(period) = send() {
                     clock::tick(period).await;
                 }
             });
@@ -51,6 +53,11 @@ impl Pacemaker {
     pub(crate) fn set(&self, beat: Beat) {
         self.0.send_replace(beat);
     }
+}
+
+fn period(inner: &Inner) -> Duration {
+    let config = &inner.config;
+    if inner.need.is_within(config.lease()) { config.heartbeat } else { config.heartbeat_at_rest() }
 }
 
 impl Beat {

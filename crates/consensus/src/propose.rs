@@ -65,6 +65,7 @@ impl Inner {
     }
 
     async fn propose_until(&self, bytes: Bytes, deadline: Instant) -> Result<(u64, Outcome), WriteError> {
+        let _needing = self.need.begin();
         let mut leadership = self.leadership.subscribe();
         let mut hint = None;
         let mut doubt = None;

@@ -85,6 +85,7 @@ impl Inner {
 
     /// The index that the present leader, once confirmed, has committed.
     async fn round(&self) -> u64 {
+        let _needing = self.need.begin();
         let mut leadership = self.leadership.subscribe();
         let mut hint = None;
         loop {

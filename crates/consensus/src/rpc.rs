@@ -47,6 +47,7 @@ impl RpcService {
         let Ok(Some(request)) = timeout(REQUEST_LIMIT, channel.receive()).await.unwrap_or(Ok(None)) else {
             return Ok(());
         };
+        let _needing = self.0.need.begin();
         let answer = match method {
             calls::PROPOSE => match store::wire::decode_command(&request) {
                 Ok(_) => codec::encode(&ProposeResponse::from(self.0.propose_here(request).await)),

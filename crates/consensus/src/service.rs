@@ -144,9 +144,9 @@ impl RaftService {
             let arrive = self.inner.pulses.arrive_from(term);
             sender.send(&reply(answer.map(|answer| if arrive { answer.pulsed() } else { answer }))).await?;
         };
-        let (contact, log) = (self.inner.contact.clone(), self.inner.log.clone());
+        let inner = self.inner.clone();
         let requests = futures::stream::unfold((Some(first), receiver), move |(first, mut receiver)| {
-            let (contact, log) = (contact.clone(), log.clone());
+            let inner = inner.clone();
             async move {
                 let request = match first {
                     Some(first) => first,
@@ -155,9 +155,10 @@ impl RaftService {
                         next.inspect_err(|error| debug!(%error, %caller, "append channel ended")).ok()??
                     }
                 };
-                contact.heard();
+                inner.contact.heard();
+                inner.need.note();
                 // The leader has these entries, and comes again; what is left is needed for votes.
-                let taken = request.entries.is_empty() || !log.is_exhausted();
+                let taken = request.entries.is_empty() || !inner.log.is_exhausted();
                 taken.then_some((request, (None, receiver)))
             }
         });

@@ -1,6 +1,7 @@
 //! Whole nodes in one process, in real time: the ways through which everything above uses this crate.
 
 mod disks;
+mod rest;
 mod switchboard;
 
 use std::{
@@ -153,7 +154,7 @@ async fn a_leader_whose_signs_of_life_arrive_leads_by_them() {
     let cluster = Cluster::start(3).await;
     let began = cluster.board.pulses.load(Ordering::Relaxed);
     // Two a second go out where nobody says that they arrive: then this takes longer than patience lasts.
-    wait(|| cluster.board.pulses.load(Ordering::Relaxed) > began + 60).await;
+    wait(|| cluster.board.pulses.load(Ordering::Relaxed) > began + 45).await;
     let terms: BTreeSet<_> = cluster.nodes.iter().map(|node| node.leadership().borrow().term).collect();
     assert_eq!(terms.len(), 1, "nobody campaigns: {terms:?}");
 }

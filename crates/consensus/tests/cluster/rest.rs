@@ -1,0 +1,62 @@
+//! A leader that nobody needs, on virtual time.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use store::Storage;
+use tokio::time::{Instant, timeout};
+
+use super::{Cluster, put};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Lets time pass, in which the leader stays who it is.
+async fn led_for(cluster: &Cluster, time: Duration) {
+    let mut leadership = cluster.nodes[1].leadership();
+    leadership.mark_unchanged();
+    assert!(timeout(time, leadership.changed()).await.is_err(), "now: {:?}", *leadership.borrow());
+}
+
+async fn rested() -> Cluster {
+    let cluster = Cluster::start(3).await;
+    cluster.nodes[1].propose(put(1, "key", "first", vec![])).await.expect("a quorum");
+    led_for(&cluster, SECOND * 3).await;
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_shows_itself_oftener_while_it_is_needed() {
+    let cluster = rested().await;
+    let taken = || cluster.board.pulses.swap(0, Ordering::Relaxed);
+    taken();
+    led_for(&cluster, SECOND * 10).await;
+    let at_rest = taken();
+    for request in 2..102 {
+        cluster.nodes[2].propose(put(request, "key", "next", vec![])).await.expect("a quorum");
+        led_for(&cluster, SECOND / 10).await;
+    }
+    let needed = taken();
+    // To two followers, for ten seconds.
+    assert!((78..=82).contains(&at_rest) && needed > 190, "{at_rest} and {needed}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_writes_does_not_wait_longer_for_a_leader_that_died_at_rest() {
+    for (writer, later) in [(1, 0), (2, 0), (1, 100), (2, 200), (1, 500), (2, 700)] {
+        let cluster = rested().await;
+        cluster.board.unplug(cluster.nodes[0].id());
+        let died = Instant::now();
+        let _ = timeout(Duration::from_millis(later), std::future::pending::<()>()).await;
+        cluster.nodes[writer].propose(put(2, "key", "after", vec![])).await.expect("two of three");
+        let limit = Duration::from_millis(later.max(300) + 100);
+        assert!(died.elapsed() < limit, "at node {writer}, {later} ms later: {:?}", died.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_nobody_needs_is_replaced_within_a_second() {
+    let cluster = rested().await;
+    let (old, mut leadership) = (cluster.nodes[0].id(), cluster.nodes[1].leadership());
+    cluster.board.unplug(old);
+    let replaced = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != old));
+    assert!(timeout(SECOND, replaced).await.is_ok());
+}
