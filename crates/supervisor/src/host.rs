@@ -264,7 +264,7 @@ impl<W: Work> Host<W> {
         warn!(actor = self.rules.name, ?key, why, "work ended abruptly and is built anew");
         let now = self.now();
         if self.queue.panicked(key.clone(), now, rand::random()) {
-            error!(actor = self.rules.name, ?key, "key set aside: it ended the work again and again");
+            error!(actor = self.rules.name, ?key, "key set aside for a minute: it ended the work again and again");
         }
     }
 }

@@ -16,6 +16,9 @@ const BACKOFF_LONGEST: Duration = Duration::from_secs(30);
 /// Panics after which a key is set aside, so that one poisonous object cannot stop all others.
 const PANICS_ALLOWED: u32 = 3;
 
+/// How long it stays there: the object may be mended, and a machine that was too slow for its deadlines may be quick again.
+const ASIDE_FOR: Duration = Duration::from_secs(60);
+
 /// Keys to work on, and when.
 #[derive(Debug)]
 pub struct Queue<K> {
@@ -24,7 +27,8 @@ pub struct Queue<K> {
     order: BTreeSet<(Duration, K)>,
     failures: BTreeMap<K, u32>,
     panics: BTreeMap<K, u32>,
-    aside: BTreeSet<K>,
+    /// Until when.
+    aside: BTreeMap<K, Duration>,
 }
 
 impl<K> Default for Queue<K> {
@@ -34,7 +38,7 @@ impl<K> Default for Queue<K> {
             order: BTreeSet::new(),
             failures: BTreeMap::new(),
             panics: BTreeMap::new(),
-            aside: BTreeSet::new(),
+            aside: BTreeMap::new(),
         }
     }
 }
@@ -42,9 +46,7 @@ impl<K> Default for Queue<K> {
 impl<K: Ord + Clone> Queue<K> {
     /// Wants the key to be worked on at a time, or earlier if it waits already. Tells whether there was room.
     pub fn add(&mut self, key: K, at: Duration) -> bool {
-        if self.aside.contains(&key) {
-            return true;
-        }
+        let at = self.aside.get(&key).map_or(at, |until| at.max(*until));
         match self.due.get(&key).copied() {
             Some(due) if due <= at => return true,
             Some(due) => drop(self.order.remove(&(due, key.clone()))),
@@ -75,6 +77,7 @@ impl<K: Ord + Clone> Queue<K> {
     pub fn succeeded(&mut self, key: &K) {
         self.failures.remove(key);
         self.panics.remove(key);
+        self.aside.remove(key);
     }
 
     /// The key failed: it comes back after a wait that doubles, spread by `jitter` (0 to 1).
@@ -87,14 +90,16 @@ impl<K: Ord + Clone> Queue<K> {
         wait
     }
 
-    /// The key panicked. Tells whether it was set aside, after which it is ignored until the queue is rebuilt.
+    /// The key panicked. Tells whether it was set aside, after which it is tried once a minute until it succeeds.
     pub fn panicked(&mut self, key: K, now: Duration, jitter: f64) -> bool {
         let panics = self.panics.entry(key.clone()).or_default();
-        *panics += 1;
+        *panics = panics.saturating_add(1);
         if *panics >= PANICS_ALLOWED {
-            self.panics.remove(&key);
-            self.failures.remove(&key);
-            self.aside.insert(key);
+            if let Some(due) = self.due.remove(&key) {
+                self.order.remove(&(due, key.clone()));
+            }
+            self.aside.insert(key.clone(), now + ASIDE_FOR);
+            self.add(key, now);
             return true;
         }
         self.failed(key, now, jitter);
@@ -113,7 +118,7 @@ impl<K: Ord + Clone> Queue<K> {
 
     /// Keys that were set aside.
     pub fn aside(&self) -> impl Iterator<Item = &K> {
-        self.aside.iter()
+        self.aside.keys()
     }
 }
 
@@ -147,10 +152,20 @@ mod tests {
     fn the_third_panic_sets_a_key_aside_and_the_others_go_on() {
         let mut queue = Queue::default();
         assert_eq!([false, false, true], [0, 1, 2].map(|at| queue.panicked("poison", ms(at), 0.5)));
-        while queue.take(ms(60_000)).is_some() {}
         assert!(queue.add("poison", ms(0)) && queue.add("good", ms(0)));
-        assert_eq!((queue.take(ms(1)), queue.take(ms(1))), (Some("good"), None));
+        assert_eq!((queue.take(ASIDE_FOR), queue.take(ASIDE_FOR)), (Some("good"), None));
         assert_eq!(queue.aside().collect::<Vec<_>>(), [&"poison"]);
+    }
+
+    #[test]
+    fn a_key_that_was_set_aside_comes_back_by_itself_until_it_succeeds() {
+        let mut queue = Queue::default();
+        (0..PANICS_ALLOWED).for_each(|_| _ = queue.panicked("slow", ms(0), 0.5));
+        assert_eq!(queue.take(ASIDE_FOR), Some("slow"));
+        assert!(queue.panicked("slow", ASIDE_FOR, 0.5), "one try");
+        assert_eq!((queue.next_due(), queue.take(ASIDE_FOR * 2)), (Some(ASIDE_FOR * 2), Some("slow")));
+        queue.succeeded(&"slow");
+        assert_eq!((queue.aside().count(), queue.panicked("slow", ASIDE_FOR * 2, 0.5)), (0, false));
     }
 
     #[test]
