@@ -19,6 +19,9 @@ mod kubeconfig;
 /// How long a certificate we issue to API clients and servers lives. Servers' are issued anew at each start and at half of it.
 pub const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
+/// Names in one certificate of an API server, 32 KiB at most. Clients read 64 KiB; addresses, 6 or 18 bytes each, are all in the first.
+const NAMES_PER_CERTIFICATE: usize = 128;
+
 /// A new key signs tokens only after so long, in seconds: until then every API server has heard of it.
 pub(crate) const SETTLED_SECONDS: i64 = 10;
 
@@ -158,9 +161,10 @@ impl Secrets {
         revoked: auth::certificate::Revoked,
         now: SystemTime,
     ) -> Result<apiserver::Secrets, SecretsError> {
-        let profile = Profile::Server { name: name.into(), sans };
-        // By the old authority as long as there is one: some clients know no other yet.
-        let issued = self.api.issue(&profile, now, CERTIFICATE_VALIDITY)?;
+        let (addresses, names): (Vec<_>, Vec<_>) = sans.into_iter().partition(|san| matches!(san, San::Ip(_)));
+        let mut parts = names.chunks(NAMES_PER_CERTIFICATE);
+        let first = self.serving(name, [&addresses, parts.next().unwrap_or_default()].concat(), now)?;
+        let more_serving = parts.map(|part| self.serving(name, part.to_vec(), now)).collect::<Result<_, _>>()?;
         let authority = self.api.certificate();
         let (signer, other) = self.token_keys(now);
         // Those servers read the new authority within moments; until then the old one is good.
@@ -173,8 +177,9 @@ impl Secrets {
             authority_pem: proxies.map(|ca| pem("CERTIFICATE", ca.certificate())).collect(),
         };
         Ok(apiserver::Secrets {
-            serving_chain: vec![issued.certificate.into(), authority.to_vec().into()],
-            serving_key: rustls_pki_types::PrivatePkcs8KeyDer::from(issued.key.to_pkcs8()).into(),
+            serving_chain: first.chain,
+            serving_key: first.key,
+            more_serving,
             client_roots: self.api_authorities().map(|ca| ca.certificate().to_vec().into()).collect(),
             serving_ca_pem: self.api_authority_pem(),
             token_key_pem: signer.to_pem(),
@@ -182,6 +187,19 @@ impl Secrets {
             fading_root: self.next.as_ref().map(|_| authority.to_vec().into()),
             revoked,
             front_proxy: Some(front_proxy),
+        })
+    }
+
+    /// By the old authority as long as there is one: some clients know no other yet.
+    fn serving(&self, name: &str, sans: Vec<San>, now: SystemTime) -> Result<apiserver::Named, SecretsError> {
+        let names = sans.iter().filter_map(|san| if let San::Dns(name) = san { Some(name.clone()) } else { None });
+        let names = names.collect();
+        let issued = self.api.issue(&Profile::Server { name: name.into(), sans }, now, CERTIFICATE_VALIDITY)?;
+        let chain = vec![issued.certificate.into(), self.api.certificate().to_vec().into()];
+        Ok(apiserver::Named {
+            names,
+            chain,
+            key: rustls_pki_types::PrivatePkcs8KeyDer::from(issued.key.to_pkcs8()).into(),
         })
     }
 
@@ -262,6 +280,40 @@ mod tests {
         assert!(key.open(&keys::secret(name), bytes).is_ok());
         assert!(other.open(&keys::secret(name), bytes).is_err());
         assert!(key.open(&keys::secret(sealed[1].0), bytes).is_err(), "sealed bytes cannot be swapped");
+    }
+
+    /// A handshake in memory, of a client that asks for this name.
+    fn greet(server: &apiserver::Secrets, name: &str) -> Result<(), rustls::Error> {
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(server.serving_chain[1].clone())?;
+        let client = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+        let client = client.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
+        let client = rustls::ClientConnection::new(client.into(), name.to_owned().try_into().unwrap())?;
+        let server = rustls::ServerConnection::new(tls::server_config(server).unwrap().into())?;
+        let mut ends = [rustls::Connection::from(client), server.into()];
+        while ends.iter().any(|end| end.is_handshaking()) {
+            let mut bytes = Vec::new();
+            while ends[0].write_tls(&mut bytes).unwrap() > 0 {}
+            let mut bytes = &bytes[..];
+            while !bytes.is_empty() {
+                ends[1].read_tls(&mut bytes).unwrap();
+                ends[1].process_new_packets()?;
+            }
+            ends.reverse();
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn each_of_3000_members_is_a_name_of_the_api() {
+        let name = |number: u32| format!("ip-10-0-{number}.eu-central-1.compute.internal");
+        let sans = |number: u32| [San::Dns(name(number)), San::Ip(std::net::Ipv4Addr::from(10 << 24 | number).into())];
+        let sans = (0..3000).flat_map(sans).collect();
+        let server = secrets().for_api_server("n", sans, Default::default(), SystemTime::now()).unwrap();
+        for asked in [&name(0), &name(128), &name(2999).to_uppercase(), "10.0.0.0", "10.0.11.183"] {
+            assert_eq!(greet(&server, asked), Ok(()), "{asked}");
+        }
+        assert!(greet(&server, &name(3000)).is_err());
     }
 
     #[test]

@@ -58,6 +58,7 @@ async fn main() -> Result<()> {
     let secrets = Secrets {
         serving_chain: vec![serving.der().clone()],
         serving_key: PrivatePkcs8KeyDer::from(serving_key.serialize_der()).into(),
+        more_serving: Vec::new(),
         client_roots: vec![ca.certificate.der().clone()],
         serving_ca_pem: ca.certificate.pem(),
         token_key_pem: KeyPair::generate()?.serialize_pem(),

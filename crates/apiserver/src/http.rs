@@ -2,6 +2,7 @@
 
 pub mod accept;
 pub mod body;
+mod by_name;
 pub mod connection;
 mod gather;
 pub mod listener;

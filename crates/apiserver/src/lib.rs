@@ -53,6 +53,6 @@ pub mod webhooks;
 
 pub use client::Client;
 pub use config::{Config, ConfigError};
-pub use secrets::{FrontProxy, Secrets};
+pub use secrets::{FrontProxy, Named, Secrets};
 pub use server::{ApiServer, StartError};
 pub use status::ApiError;

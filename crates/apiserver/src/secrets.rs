@@ -10,6 +10,8 @@ pub struct Secrets {
     pub serving_chain: Vec<CertificateDer<'static>>,
     /// Its private key.
     pub serving_key: PrivateKeyDer<'static>,
+    /// Further ones, for names that it lacks.
+    pub more_serving: Vec<Named>,
     /// Roots of client certificates (API client CA, node CA).
     pub client_roots: Vec<CertificateDer<'static>>,
     /// The CA that signed the serving certificate, in PEM: what clients pin, published to them.
@@ -24,6 +26,22 @@ pub struct Secrets {
     pub revoked: auth::certificate::Revoked,
     /// What servers of other API groups know this one by.
     pub front_proxy: Option<FrontProxy>,
+}
+
+/// A serving certificate for clients that ask for one of its names.
+pub struct Named {
+    /// These.
+    pub names: Vec<String>,
+    /// Leaf first.
+    pub chain: Vec<CertificateDer<'static>>,
+    /// Its private key.
+    pub key: PrivateKeyDer<'static>,
+}
+
+impl fmt::Debug for Named {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Named").field(&self.names).finish()
+    }
 }
 
 /// How this server proves that it speaks for a user whom it has asked who he is.

@@ -43,6 +43,7 @@ fn secrets() -> Secrets {
     Secrets {
         serving_chain: vec![issued.certificate.into()],
         serving_key: PrivatePkcs8KeyDer::from(issued.key.to_pkcs8()).into(),
+        more_serving: Vec::new(),
         client_roots: vec![authority.certificate().to_vec().into()],
         serving_ca_pem: String::new(),
         token_key_pem: KeyPairP256::generate().unwrap().to_pem(),

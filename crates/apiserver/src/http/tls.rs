@@ -9,11 +9,13 @@ use rustls::{
     crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime},
     server::{
-        NoClientAuth, VerifierBuilderError, WebPkiClientVerifier,
+        NoClientAuth, ResolvesServerCert, VerifierBuilderError, WebPkiClientVerifier,
         danger::{ClientCertVerified, ClientCertVerifier},
     },
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 
+use super::by_name::ByName;
 use crate::secrets::Secrets;
 
 /// Protocols offered, best first.
@@ -42,7 +44,7 @@ pub fn server_config(secrets: &Secrets) -> Result<ServerConfig, TlsError> {
         true => Arc::new(NoClientAuth),
         false => signed_by(&secrets.client_roots)?,
     };
-    config(secrets.serving_chain.clone(), secrets.serving_key.clone_key(), clients)
+    showing(Arc::new(ByName::of(secrets)?), clients)
 }
 
 /// Of a certificate, leaf first, and its key.
@@ -54,10 +56,15 @@ pub fn config(
     key: PrivateKeyDer<'static>,
     clients: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig, TlsError> {
+    let only = CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider())?;
+    showing(Arc::new(SingleCertAndKey::from(only)), clients)
+}
+
+fn showing(own: Arc<dyn ResolvesServerCert>, clients: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, TlsError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ServerConfig::builder_with_details(provider, clock::for_tls());
     let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(clients);
-    let mut config = builder.with_single_cert(chain, key)?;
+    let mut config = builder.with_cert_resolver(own);
     config.alpn_protocols = ALPN.iter().map(|p| p.to_vec()).collect();
     Ok(config)
 }

@@ -63,6 +63,7 @@ impl Authority {
         Secrets {
             serving_chain: vec![serving.der().clone()],
             serving_key: PrivatePkcs8KeyDer::from(key.serialize_der()).into(),
+            more_serving: Vec::new(),
             client_roots: vec![self.certificate.der().clone()],
             serving_ca_pem: self.certificate.pem(),
             token_key_pem: KeyPair::generate().unwrap().serialize_pem(),

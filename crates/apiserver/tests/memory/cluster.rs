@@ -20,6 +20,7 @@ pub(crate) async fn cluster_on(storage: &MemoryStorage, config: Config) -> (ApiS
     let secrets = Secrets {
         serving_chain: vec![certificate.der().clone()],
         serving_key: PrivatePkcs8KeyDer::from(key.serialize_der()).into(),
+        more_serving: Vec::new(),
         client_roots: vec![certificate.der().clone()],
         serving_ca_pem: certificate.pem(),
         token_key_pem: KeyPair::generate().unwrap().serialize_pem(),
