@@ -85,7 +85,7 @@ impl Api {
 
     /// Starts the server, or tells it anew what it goes by where that has changed or its certificate ages.
     fn start(&self, view: &View, secrets: &Secrets) -> Result<(), Error> {
-        let (mut names, now) = (names(view), clock::system());
+        let (mut names, now) = (names(view, &self.context.members(view)), clock::system());
         let settings = settings(view, &self.context);
         names.insert(settings.advertised_host().to_owned());
         let revoked = Revoked { users: trust::revoked_users(view), certificates: trust::revoked_certificates(view) };
@@ -153,16 +153,16 @@ fn settings(view: &View, context: &Context) -> apiserver::Config {
 }
 
 /// Names and addresses clients may call any member by: the connection may end on this voter.
-fn names(view: &View) -> BTreeSet<String> {
+fn names(view: &View, members: &[Arc<Member>]) -> BTreeSet<String> {
     let domain = member::cluster(view).map(|cluster| cluster.domain).unwrap_or_default();
     let fixed = ["localhost", "127.0.0.1", "::1", "kubernetes", "kubernetes.default", "kubernetes.default.svc"];
     let mut names: BTreeSet<String> = fixed.map(str::to_owned).into();
     names.insert(format!("kubernetes.default.svc.{domain}"));
     let services = member::cluster(view).map(|cluster| cluster.service_ranges).unwrap_or_default();
     names.extend(services.iter().map(|range| nth(range.network(), 1).to_string()));
-    for Member { name, addresses, api_addresses, .. } in member::members(view) {
-        names.insert(name);
-        names.extend(addresses.iter().chain(&api_addresses).map(|address| address.ip().to_string()));
+    for Member { name, addresses, api_addresses, .. } in members.iter().map(Arc::as_ref) {
+        names.insert(name.clone());
+        names.extend(addresses.iter().chain(api_addresses).map(|address| address.ip().to_string()));
     }
     names
 }

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver::ApiServer;
-use membership::Role;
 use net::NodeId;
 use net::dataplane::{Handover, Note};
 use net::pipe::PipeListener;
@@ -239,9 +238,9 @@ fn reopen(kept: OwnedFd, wanted: SocketAddr) -> Option<TcpListener> {
 
 /// Where other voters serve the API; of those that live, if any does.
 fn voters(context: &Context, live: &BTreeSet<NodeId>) -> Vec<SocketAddr> {
-    let feed = context.feed.borrow().clone();
-    let members = feed.iter().flat_map(|feed| &feed.members);
-    let voters = members.filter(|member| member.role == Role::Voter && member.id != context.id());
+    let (feed, peers) = (context.feed.borrow().clone(), context.peers.load());
+    let voters = peers.voters().filter(|peer| peer.id != context.id());
+    let voters = voters.filter_map(|peer| feed.as_ref()?.member(peer.id));
     let (heard, silent): (Vec<_>, Vec<_>) = voters.partition(|voter| live.contains(&voter.id));
     let voters = if heard.is_empty() { silent } else { heard };
     voters.into_iter().flat_map(|voter| voter.api_addresses.clone()).collect()

@@ -94,6 +94,6 @@ async fn key(context: &Context) -> Result<SealKey, BackupError> {
         return Ok(key);
     }
     let peers = context.peers.load();
-    let voters: Vec<_> = peers.iter().filter(|peer| peer.role == Role::Voter).map(|peer| peer.name.clone()).collect();
+    let voters: Vec<_> = peers.voters().map(|peer| peer.name.clone()).collect();
     Err(BackupError::NoVoter { node: context.name.clone(), voters: voters.join(" or ") })
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use auth::certificate::Revoked;
-use membership::{NodeId, Role, member, trust};
+use membership::{NodeId, member, trust};
 use net::ca::{Profile, San, csr, csr_fingerprint};
 use net::{Dial, KeyPairP256, Method, Protocol, calls, key};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -59,7 +59,7 @@ pub(crate) async fn renew(context: &Context, feed: &Feed) -> Result<(), Error> {
 async fn ask<T: DeserializeOwned>(context: &Context, call: Method, request: &[u8]) -> Result<T, Error> {
     let mut last = Error::from("no voter is known");
     let peers = context.peers.load();
-    for voter in peers.iter().filter(|peer| peer.role == Role::Voter && peer.id != context.id()) {
+    for voter in peers.voters().filter(|peer| peer.id != context.id()) {
         let asked = async {
             let mut channel = context.endpoint.open(voter.id, Protocol::Rpc, call).await?;
             channel.send(request).await?;

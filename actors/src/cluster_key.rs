@@ -6,7 +6,7 @@
 
 use std::io::ErrorKind;
 
-use membership::{Role, keys};
+use membership::keys;
 use net::seal::SealKey;
 use net::{Dial, Protocol, calls};
 use store::View;
@@ -83,7 +83,7 @@ fn successor(view: &View, key: &SealKey) -> Result<Option<KeyBytes>, Error> {
 /// Takes the key from another voter, if it opens what this node's state holds.
 async fn fetch(context: &Context, view: &View) -> Result<SealKey, Error> {
     let peers = context.peers.load();
-    for voter in peers.iter().filter(|peer| peer.role == Role::Voter && peer.id != context.id()) {
+    for voter in peers.voters().filter(|peer| peer.id != context.id()) {
         let asked = async {
             let mut channel = context.endpoint.open(voter.id, Protocol::Rpc, calls::GIVE_KEY).await?;
             channel.finish().await?;

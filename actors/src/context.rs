@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use membership::{Role, member};
 use net::seal::SealKey;
@@ -124,6 +125,23 @@ impl Context {
     /// Where the agreement has ended.
     pub async fn view(&self) -> Result<View, supervisor::Error> {
         Ok(self.raft.read(Freshness::Any).await?)
+    }
+
+    /// What a state says of members and cluster; `None` before the cluster is founded in it.
+    pub fn feed_of(&self, view: &View) -> Option<Feed> {
+        let known = self.feed.borrow().clone();
+        known.map_or_else(|| Feed::of(view), |known| known.then(view))
+    }
+
+    /// The members in a state, by id.
+    pub(crate) fn members(&self, view: &View) -> Vec<Arc<membership::Member>> {
+        self.feed_of(view).map(|feed| feed.members).unwrap_or_default()
+    }
+
+    /// How long who looks at all members rests after it has: where hundreds join at once, that takes the same share of time whatever their number.
+    pub(crate) fn look_pause(&self) -> Duration {
+        const PER_MEMBER: Duration = Duration::from_micros(200);
+        PER_MEMBER * u32::try_from(self.peers.load().count()).unwrap_or(u32::MAX)
     }
 
     /// The newest state; this node's own where no quorum answers it, which answers voters only.

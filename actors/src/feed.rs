@@ -1,7 +1,8 @@
 //! What every node is told of members and cluster. Main type: [`Feed`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use api::address::nth;
 use api::kinds::config_map::CONFIG_MAP;
@@ -19,6 +20,10 @@ use store::{Event, Revision, Scope};
 
 use crate::secrets::SIGNED_SECONDS;
 
+mod teller;
+
+pub(crate) use teller::{FEED_PATIENCE, Teller};
+
 /// Where the cluster's own objects are.
 const SYSTEM_NAMESPACE: &str = "kube-system";
 
@@ -30,8 +35,8 @@ pub struct Feed {
     pub revision: Revision,
     /// The cluster's incarnation.
     pub incarnation: u64,
-    /// All members.
-    pub members: Vec<Member>,
+    /// All members, by id. Those that did not change are shared with the feed before.
+    pub members: Vec<Arc<Member>>,
     /// The cluster's facts, with all ranges that pods have by now.
     #[serde(default)]
     pub cluster: Option<Cluster>,
@@ -40,7 +45,7 @@ pub struct Feed {
     /// The feature level in force; absent where the teller knows of none.
     #[serde(default)]
     pub feature_level: u32,
-    /// Which level each member said that it knows.
+    /// Which level each member said that it knows, by id.
     #[serde(default)]
     pub features: Vec<(NodeId, u32)>,
     /// The authorities in force, where they are not the first.
@@ -67,13 +72,34 @@ impl Feed {
         begun.or(self.authorities.map(|authorities| authorities.since)).map(|since| since + SIGNED_SECONDS)
     }
 
+    /// The member of this id.
+    pub fn member(&self, id: NodeId) -> Option<&Member> {
+        let place = self.members.binary_search_by_key(&id, |member| member.id).ok()?;
+        Some(&self.members[place])
+    }
+
     /// What this node's own state says; `None` before the cluster is founded in it.
     pub fn of(view: &store::View) -> Option<Self> {
         let removed = membership::removed(view);
         Some(Self { removed, ..Self::after(view, Revision(0))? })
     }
 
-    /// The same, but of members only those that were written after that revision, and no former ones.
+    /// The same, for the price of what changed since this one.
+    pub fn then(&self, view: &store::View) -> Option<Self> {
+        let news = (self.revision <= view.revision()).then(|| News::of(view, self.revision)).flatten();
+        news.and_then(|news| news.onto(self)).or_else(|| Self::of(view))
+    }
+
+    /// Members that are not as they were before; `None` where one has gone.
+    pub(crate) fn changed_since<'a>(&'a self, before: &Self) -> Option<Vec<&'a Member>> {
+        let mut former = before.members.iter().peekable();
+        let is_news =
+            |member: &&Arc<Member>| former.next_if(|old| old == member || old.id == member.id) != Some(*member);
+        let changed = self.members.iter().filter(is_news).map(Arc::as_ref).collect();
+        (former.peek().is_none() && self.removed == before.removed).then_some(changed)
+    }
+
+    /// What a state says, but of members only those that were written after that revision, and no former ones.
     fn after(view: &store::View, after: Revision) -> Option<Self> {
         let cluster = member::cluster(view)?;
         let more_service_ranges = more_service_ranges(view, &cluster);
@@ -81,7 +107,7 @@ impl Feed {
             revision: view.revision(),
             incarnation: cluster.incarnation,
             cluster: Some(Cluster { pod_ranges: pod_ranges(view), ..cluster }),
-            members: member::changed(view, after),
+            members: member::changed(view, after).into_iter().map(Arc::new).collect(),
             removed: Vec::new(),
             feature_level: features::level(view),
             features: features::said(view, after).into_iter().collect(),
@@ -117,17 +143,30 @@ impl News {
     /// What is known with this; `None` where something was missed, or all of it is of another history.
     pub fn onto(self, known: &Feed) -> Option<Feed> {
         let Self { changed, members: count } = self;
+        let gone = || changed.removed.iter().map(|(id, _)| *id);
+        let members = amended(&known.members, changed.members, gone(), |member| member.id);
+        let features = amended(&known.features, changed.features, gone(), |(id, _)| *id);
         let removed = if changed.removed.is_empty() { known.removed.clone() } else { changed.removed };
-        let gone: BTreeSet<NodeId> = removed.iter().map(|(id, _)| *id).collect();
-        let members = known.members.iter().cloned().chain(changed.members).map(|member| (member.id, member));
-        let mut members: BTreeMap<NodeId, Member> = members.collect();
-        let mut features: BTreeMap<NodeId, u32> = known.features.iter().copied().chain(changed.features).collect();
-        members.retain(|id, _| !gone.contains(id));
-        features.retain(|id, _| !gone.contains(id));
         let whole = members.len() == count && changed.incarnation == known.incarnation;
-        let (members, features) = (members.into_values().collect(), features.into_iter().collect());
         whole.then_some(Feed { members, features, removed, ..changed })
     }
+}
+
+/// A list by id, with what has changed and without what is gone.
+fn amended<T: Clone>(known: &[T], changed: Vec<T>, gone: impl Iterator<Item = NodeId>, id: fn(&T) -> NodeId) -> Vec<T> {
+    let mut all = known.to_vec();
+    for one in changed {
+        match all.binary_search_by_key(&id(&one), id) {
+            Ok(place) => all[place] = one,
+            Err(place) => all.insert(place, one),
+        }
+    }
+    for former in gone {
+        if let Ok(place) = all.binary_search_by_key(&former, id) {
+            all.remove(place);
+        }
+    }
+    all
 }
 
 /// Where every node answers the cluster's names: the tenth address of each range of Services that it was founded with, by custom.
@@ -146,7 +185,7 @@ pub fn feed_scopes() -> [Scope; 4] {
 
 /// Whether a [`Feed`] may be another one now. Audits are none of it: each voter writes into every one, and all nodes would be told
 /// of all members again.
-pub(crate) fn concerns_members(event: &Event) -> bool {
+fn concerns_members(event: &Event) -> bool {
     event.new.as_ref().or(event.old.as_ref()).is_some_and(|record| !record.key.starts_with(keys::AUDIT))
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use membership::{Role, features};
+use membership::features;
 use net::calls::HEARTBEAT;
 use net::gossip::Heard;
 use net::{Channel, Dial, NodeId, Protocol};
@@ -121,7 +121,7 @@ pub(crate) async fn send(context: Arc<Context>, words: Arc<Words>) {
 /// The voters, unless this node is one.
 fn receivers(context: &Context) -> BTreeSet<NodeId> {
     let peers = context.peers.load();
-    let voters: BTreeSet<_> = peers.iter().filter(|peer| peer.role == Role::Voter).map(|peer| peer.id).collect();
+    let voters: BTreeSet<_> = peers.voters().map(|peer| peer.id).collect();
     if voters.contains(&context.id()) { BTreeSet::new() } else { voters }
 }
 
@@ -169,7 +169,7 @@ pub(crate) async fn serve(context: &Context, heard: &Heard, from: NodeId, mut ch
         members.mark_unchanged();
         let answer = if std::mem::take(&mut is_news) {
             let live = live.borrow_and_update().clone();
-            let silent = context.peers.load().iter().map(|peer| peer.id).filter(|id| !live.contains(id)).collect();
+            let silent = context.peers.load().ids().filter(|id| !live.contains(id)).collect();
             serde_json::to_vec(&Answer { silent })?
         } else {
             Vec::new()

@@ -13,7 +13,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, FuturesUnordered};
 use net::calls::{FIND_IMAGE, IMAGE_PART};
-use net::{Channel, Dial, Method, NodeId, Protocol, Role};
+use net::{Channel, Dial, Method, NodeId, Protocol};
 use runtime::{Image, ImageSource, Part};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -106,7 +106,7 @@ impl PeerImages {
     async fn fetch_from_voters(&self, reference: &str, standing: Standing) -> Option<Image> {
         let runtime = self.context.runtime.as_deref()?;
         let peers = self.context.peers.load();
-        let voters = peers.iter().filter(|peer| peer.role == Role::Voter && peer.id != self.context.id());
+        let voters = peers.voters().filter(|peer| peer.id != self.context.id());
         let voters = voters.filter(|peer| self.context.liveness.silence(peer.id).is_none());
         let asked: FuturesUnordered<_> = voters
             .map(|peer| async {

@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::context::{Context, request_id, unix_now};
+use crate::feed::Feed;
 use crate::secrets::Secrets;
-use supervisor::Handle;
 
 /// Decisions overtaken by another voter's before this one gives way.
 const TRIES: usize = 16;
@@ -31,8 +31,6 @@ const BUSY: JoinRefusal = JoinRefusal::Busy { retry_after_ms: 500 };
 pub struct Admission {
     /// What this node has.
     pub context: Arc<Context>,
-    /// Told of every new member.
-    pub voters: Handle<()>,
     /// Held from a decision until it is carried out: of several at once all but one would be in vain.
     pub turn: Mutex<()>,
 }
@@ -82,7 +80,6 @@ impl Admission {
                     match self.context.raft.propose(command).await {
                         Ok(Outcome::Applied { .. }) => {
                             drop(turn);
-                            self.voters.refresh(());
                             return self.answer(&secrets, &request, &member, false).await;
                         }
                         Ok(Outcome::Refused(_)) => {}
@@ -127,7 +124,8 @@ impl Admission {
         already: bool,
     ) -> Result<JoinAnswer, JoinRefusal> {
         let view = self.context.view().await.map_err(|_| BUSY)?;
-        let cluster = member::cluster(&view).ok_or(BUSY)?;
+        let feed = self.context.feed_of(&view).ok_or(BUSY)?;
+        let cluster = feed.cluster.as_ref().ok_or(BUSY)?;
         let certificate = secrets.node_certificate(&cluster.id, member.id, &member.name, &request.csr);
         Ok(JoinAnswer {
             wire: WIRE.newest,
@@ -135,11 +133,11 @@ impl Admission {
             certificate: certificate.map_err(|error| JoinRefusal::Invalid(error.to_string()))?,
             authority: secrets.node.certificate().to_vec(),
             api_authority: secrets.api.certificate().to_vec(),
-            cluster: cluster.id,
+            cluster: cluster.id.clone(),
             incarnation: cluster.incarnation,
-            feature_level: membership::features::level(&view),
-            members: member::members(&view).iter().map(peer).collect(),
-            removed: membership::removed(&view).into_iter().map(|(id, key)| Removed { id, key }).collect(),
+            feature_level: feed.feature_level,
+            members: peers(&feed.members),
+            removed: removed(&feed),
         })
     }
 }
@@ -153,6 +151,16 @@ pub fn peer(member: &Member) -> Peer {
         role: member.role,
         name: member.name.clone(),
     }
+}
+
+/// Members as `net` knows them.
+pub(crate) fn peers(members: &[Arc<Member>]) -> Vec<Peer> {
+    members.iter().map(|member| peer(member)).collect()
+}
+
+/// Former members as `net` knows them.
+pub(crate) fn removed(feed: &Feed) -> Vec<Removed> {
+    feed.removed.iter().map(|(id, key)| Removed { id: *id, key: *key }).collect()
 }
 
 fn candidate(request: &JoinRequest, key: KeyFingerprint, from: SocketAddr) -> Candidate {

@@ -67,7 +67,7 @@ pub fn api(context: &Arc<Context>) -> Api {
     let local = move || serving.api.borrow().as_ref().map(|serving| serving.server.client());
     let voters = move || -> Vec<NodeId> {
         let members = peers.peers.load();
-        let voters = members.iter().filter(|peer| peer.role == net::Role::Voter && peer.id != peers.id());
+        let voters = members.voters().filter(|peer| peer.id != peers.id());
         voters.map(|peer| peer.id).collect()
     };
     let dial = Arc::new(context.endpoint.clone());
@@ -115,7 +115,9 @@ async fn tell_membership(context: Arc<Context>, told: watch::Sender<Option<Arc<M
         let known = feed.borrow_and_update().clone();
         if let Some(known) = known.as_deref().and_then(|feed| membership(&context, feed)) {
             told.send_if_modified(|told| {
-                let changed = told.as_deref() != Some(&known);
+                // How many nodes there are is looked up when it is needed.
+                let changed =
+                    told.as_deref().is_none_or(|told| *told != Membership { nodes: told.nodes, ..known.clone() });
                 *told = Some(Arc::new(known));
                 changed
             });
@@ -128,7 +130,7 @@ async fn tell_membership(context: Arc<Context>, told: watch::Sender<Option<Arc<M
 
 /// What the newest feed says to the kubelet of this node.
 fn membership(context: &Context, feed: &Feed) -> Option<Membership> {
-    let member = feed.members.iter().find(|member| member.id == context.id())?;
+    let member = feed.member(context.id())?;
     let cluster = feed.cluster.as_ref()?;
     let known = member.addresses.iter().map(|address| address.ip()).collect();
     let registration = Registration {

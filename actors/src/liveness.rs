@@ -131,7 +131,7 @@ impl Witness {
         self.asked.retain(|id, _| peers.get(*id).is_some());
         let before = self.context.liveness.live().borrow().clone();
         let mut live = BTreeSet::from([own]);
-        for id in peers.iter().map(|peer| peer.id).filter(|id| *id != own) {
+        for id in peers.ids().filter(|id| *id != own) {
             let heard = self.heard.last(id).max(self.answered.get(&id).copied());
             let asked = self.asked.get(&id).map(Instant::elapsed);
             let judgement =
@@ -156,7 +156,7 @@ impl Witness {
         }
         let peers = self.context.peers.load();
         let is_heard = |id: &NodeId| said.0.as_ref().is_some_and(|silent| !silent.contains(id));
-        let live = peers.iter().map(|peer| peer.id).filter(is_heard).chain(rumour.iter().copied());
+        let live = peers.ids().filter(is_heard).chain(rumour.iter().copied());
         self.context.liveness.note(live.collect(), Instant::now());
         self.repeated = Some(said);
     }
@@ -181,7 +181,7 @@ impl Witness {
 async fn answers(context: &Context, id: NodeId) -> bool {
     let own = async { echo::ask(context, id, ANSWER_LIMIT).await.is_ok() };
     let peers = context.peers.load();
-    let voters = peers.iter().filter(|peer| peer.role == Role::Voter && ![id, context.id()].contains(&peer.id));
+    let voters = peers.voters().filter(|peer| ![id, context.id()].contains(&peer.id));
     let others = async {
         sleep(OTHERS_AFTER).await;
         let mut asked: FuturesUnordered<_> = voters.map(|voter| ask_voter(context, voter.id, id)).collect();

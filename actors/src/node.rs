@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use net::Protocol;
 use net::gossip::{Gossip, GossipConfig};
 use net::pipe::{PipeListener, PipeServer};
@@ -108,7 +109,7 @@ impl Node {
         let requests = system.host(certificate_requests::rules(), move || CertificateRequests(context.clone()));
         let context = self.context.clone();
         let autoscaler = system.host(autoscaler::rules(), move || autoscaler::Autoscaler::new(context.clone()));
-        let admission = Admission { context: self.context.clone(), voters: voters.clone(), turn: Default::default() };
+        let admission = Admission { context: self.context.clone(), turn: Default::default() };
         self.context.endpoint.admit(Arc::new(admission));
         self.actors = vec![peers, api, voters.clone(), feed, scheduler, audit, events, tokens, requests.clone()];
         self.actors.extend([autoscaler.clone(), routes, acme.clone()]);
@@ -145,7 +146,9 @@ impl Node {
         let name_of = move |id| members.load().get(id).map(|peer| peer.name.clone());
         let asked = node_api::Server::new(Arc::new(local), Arc::new(name_of));
         let (context, heard) = (self.context.clone(), self.gossip.heard());
-        let rpc = Rpc { context, heard, api: asked, agreement: raft.rpc_service() };
+        let teller = crate::feed::Teller::default();
+        self.tasks.lock().spawn(teller.clone().follow(context.clone()));
+        let rpc = Rpc { context, heard, teller, api: asked, agreement: raft.rpc_service() };
         endpoint.serve(Protocol::Raft, raft.raft_service());
         endpoint.serve(Protocol::Rpc, Arc::new(rpc));
         endpoint.serve(Protocol::Gossip, self.gossip.handler());
@@ -266,7 +269,10 @@ async fn refresh_on_state(context: Arc<Context>, scope: Scope, actors: Vec<Handl
         if let Some(mut news) = news {
             actors.iter().for_each(|actor| actor.refresh(()));
             while let Some(Ok(_)) = news.next().await {
+                // A watch that has ended says so again.
+                while let Some(Some(Ok(_))) = news.next().now_or_never() {}
                 actors.iter().for_each(|actor| actor.refresh(()));
+                tokio::time::sleep(context.look_pause()).await;
             }
         }
         tokio::time::sleep(REWATCH_PAUSE).await;

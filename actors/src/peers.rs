@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use membership::{Role, features};
-use net::{Dial, Method, NodeId, Protocol, Removed};
+use membership::features;
+use net::{Dial, Method, NodeId, Protocol};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use store::{Revision, Storage};
@@ -15,10 +15,10 @@ use tracing::{debug, info, warn};
 
 use crate::certificate;
 use crate::context::Context;
-use crate::feed::{Feed, News};
+use crate::feed::{FEED_PATIENCE, Feed, News};
 use crate::home::FEED;
-use crate::joining::peer;
-use crate::rpc::{self, FEED_PATIENCE, Settings};
+use crate::joining::{peer, peers, removed};
+use crate::rpc::{self, Settings};
 use net::calls::{MEMBERS, MEMBERS_SINCE, SETTINGS};
 use supervisor::{Error, Next, Rules, Work};
 
@@ -64,8 +64,8 @@ impl Peers {
 
     async fn refresh(&self) -> Result<Next, Error> {
         let view = self.context.view().await?;
-        let own = Feed::of(&view).filter(|feed| self.holds_log() && feed.incarnation >= self.incarnation());
-        if let Some(feed) = own {
+        let own = self.holds_log().then(|| self.context.feed_of(&view)).flatten();
+        if let Some(feed) = own.filter(|feed| feed.incarnation >= self.incarnation()) {
             let feed = self.publish(feed);
             let rest = self.write(&feed)?;
             let told = self.tell_settings(&feed).await & self.renew_certificate(&feed).await;
@@ -132,7 +132,7 @@ impl Peers {
 
     fn voters(&self) -> Vec<NodeId> {
         let peers = self.context.peers.load();
-        let voters = peers.iter().filter(|peer| peer.role == Role::Voter && peer.id != self.context.id());
+        let voters = peers.voters().filter(|peer| peer.id != self.context.id());
         let mut voters: Vec<NodeId> = voters.map(|peer| peer.id).collect();
         // Not all nodes ask the same one first.
         let first = self.context.id().0 as usize % voters.len().max(1);
@@ -146,13 +146,15 @@ impl Peers {
         let is_first = std::mem::replace(&mut *self.seen.lock(), revision) == Revision(0);
         let known = self.context.feed.borrow().clone().filter(|_| !is_first);
         feed.revision = known.as_ref().map_or(revision, |known| known.revision);
-        if let Some(known) = known.filter(|known| **known == feed) {
-            return known;
+        if let Some(known) = known.as_ref().filter(|known| ***known == feed) {
+            return known.clone();
         }
         let feed = Arc::new(Feed { revision, ..feed });
-        let members = feed.members.iter().map(peer).collect();
-        let removed: Vec<_> = feed.removed.iter().map(|(id, key)| Removed { id: *id, key: *key }).collect();
-        for refused in self.context.peers.replace(members, &removed) {
+        let refused = match known.and_then(|known| feed.changed_since(&known)) {
+            Some(changed) => self.context.peers.amend(changed.into_iter().map(peer).collect()),
+            None => self.context.peers.replace(peers(&feed.members), &removed(&feed)),
+        };
+        for refused in refused {
             warn!(%refused, "member not believed");
         }
         self.context.feed.send_replace(Some(feed.clone()));
@@ -174,8 +176,7 @@ impl Peers {
         home.write(FEED, &serde_json::to_vec(feed)?)?;
         if let Some(mut known) = home.membership()? {
             let before = known.clone();
-            known.members = feed.members.iter().map(peer).collect();
-            known.removed = feed.removed.iter().map(|(id, key)| Removed { id: *id, key: *key }).collect();
+            (known.members, known.removed) = (peers(&feed.members), removed(feed));
             known.incarnation = feed.incarnation;
             if known != before {
                 home.save_membership(&known)?;
@@ -192,7 +193,7 @@ impl Peers {
     /// nothing is left to say.
     async fn tell_settings(&self, feed: &Feed) -> bool {
         let id = self.context.id();
-        let Some(own) = feed.members.iter().find(|member| member.id == id) else { return true };
+        let Some(own) = feed.member(id) else { return true };
         let config = &self.context.config;
         let zone = Some(config.zone.clone()).filter(|zone| !zone.is_empty());
         let settings = Settings { zone, voter: config.voter, features: Some(features::NEWEST) };

@@ -16,7 +16,7 @@ use apiserver::trust::Seen;
 use auth::token::Signer;
 use futures::future::join_all;
 use membership::trust::{Authorities, Rotation, put_secret};
-use membership::{NodeId, Role, features, keys, member, token, trust};
+use membership::{NodeId, features, keys, member, token, trust};
 use net::seal::SealKey;
 use net::{Dial, Protocol, calls};
 use serde::{Deserialize, Serialize};
@@ -224,7 +224,7 @@ fn merged<'a>(told: impl Iterator<Item = &'a Known>) -> HashMap<String, Seen> {
 /// The other voters' answers; `None` where one gives none.
 async fn ask_voters(context: &Context) -> BTreeMap<NodeId, Option<Known>> {
     let peers = context.peers.load();
-    let voters = peers.iter().filter(|peer| peer.role == Role::Voter && peer.id != context.id());
+    let voters = peers.voters().filter(|peer| peer.id != context.id());
     let asked = voters.map(|voter| async {
         let exchange = async {
             let mut channel = context.endpoint.open(voter.id, Protocol::Rpc, calls::ROTATION).await?;

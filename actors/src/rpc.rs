@@ -3,10 +3,8 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::stream::select_all;
 use membership::{Member, NodeId, VoterPreference, features, keys, member};
 use net::calls::{
     ANNOUNCE, ANSWERS, CERTIFY, CERTIFY_KUBELET, ECHO, FIND_IMAGE, GIVE_KEY, HEARTBEAT, IMAGE_PART, LEAVE, MEMBERS,
@@ -16,13 +14,11 @@ use net::gossip::Heard;
 use net::seal::SealKey;
 use net::{Caller, Channel, Method, Serve};
 use serde::{Deserialize, Serialize};
-use store::{Guard, Revision, Storage, View};
-use tokio::time::{sleep, timeout};
-use tokio_stream::StreamExt;
+use store::Guard;
 use tracing::{debug, info};
 
 use crate::context::Context;
-use crate::feed::{Feed, News, concerns_members, feed_scopes};
+use crate::feed::{News, Teller};
 use crate::home::KeyBytes;
 use crate::secrets::Secrets;
 use crate::{
@@ -48,20 +44,6 @@ const OURS: [Method; 13] = [
     ECHO,
 ];
 
-/// How long a [`MEMBERS`] question waits for news.
-pub const FEED_PATIENCE: Duration = Duration::from_secs(20);
-
-/// How long news waits for more, for each member that is to hear it: a second in a cluster of a thousand. Each hears of it so often, and looks
-/// at all members then, so that what a second of joining costs a node does not grow with the cluster.
-const GATHER_PER_MEMBER: Duration = Duration::from_millis(1);
-
-/// Where more members than these are news after that, a crowd is joining, and news waits so many times as long again.
-const CROWD: usize = 8;
-const CROWD_GATHERS: u32 = 4;
-
-/// The longest wait for more news: until it is over, a new member's pods are not reached. With [`FEED_PATIENCE`] it ends before the asker gives up.
-const GATHER_MAX: Duration = Duration::from_secs(4);
-
 /// What is said of a state without a cluster.
 const UNFOUNDED: &str = "the cluster is not founded here";
 
@@ -77,6 +59,8 @@ pub struct Rpc {
     pub context: Arc<Context>,
     /// When members were heard.
     pub heard: Arc<Heard>,
+    /// Has those wait who ask for members.
+    pub(crate) teller: Teller,
     /// Answers members' questions to the API.
     pub api: node_api::Server,
     /// Answers what is not in this file.
@@ -181,12 +165,12 @@ impl Rpc {
                 Vec::new()
             }
             (MEMBERS, _) => {
-                let view = self.news(serde_json::from_slice(&question)?).await?;
-                serde_json::to_vec(&Feed::of(&view).ok_or(UNFOUNDED)?)?
+                let view = self.teller.news(&self.context, serde_json::from_slice(&question)?).await?;
+                serde_json::to_vec(&self.context.feed_of(&view).ok_or(UNFOUNDED)?)?
             }
             (MEMBERS_SINCE, _) => {
                 let seen = serde_json::from_slice(&question)?;
-                serde_json::to_vec(&News::of(&self.news(seen).await?, seen).ok_or(UNFOUNDED)?)?
+                serde_json::to_vec(&News::of(&self.teller.news(&self.context, seen).await?, seen).ok_or(UNFOUNDED)?)?
             }
             _ => return Err("no such question".into()),
         };
@@ -207,34 +191,6 @@ impl Rpc {
         self.context.cluster_key.send_replace(Some(key));
         info!("took the cluster key, about to vote");
         Ok(Vec::new())
-    }
-
-    /// The state once a [`Feed`] of it is another than at that revision, or after a while.
-    async fn news(&self, seen: Revision) -> Result<View, Error> {
-        let news = feed_scopes().into_iter().filter_map(|scope| self.context.raft.watch(scope, seen).ok());
-        let mut news = select_all(news);
-        let told = news.any(|batch| match batch {
-            Ok(batch) => batch.iter().any(|event| concerns_members(event)),
-            Err(_) => true,
-        });
-        // Either way the newest is told.
-        let is_news = timeout(FEED_PATIENCE, told).await == Ok(true);
-        // Who knows nothing yet cannot start without it.
-        if is_news && seen > Revision(0) {
-            self.gather(seen).await?;
-        }
-        self.context.view().await
-    }
-
-    /// Where hundreds join at once, nobody is told of each.
-    async fn gather(&self, seen: Revision) -> Result<(), Error> {
-        let members = u32::try_from(self.context.peers.load().iter().count()).unwrap_or(u32::MAX);
-        let first = (GATHER_PER_MEMBER * members).min(GATHER_MAX);
-        sleep(first).await;
-        if member::count_changed(&self.context.view().await?, seen) > CROWD {
-            sleep((first * CROWD_GATHERS).min(GATHER_MAX - first)).await;
-        }
-        Ok(())
     }
 }
 

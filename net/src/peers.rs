@@ -4,12 +4,13 @@
 //! and the key of an id never changes: a machine with a new key is a new node. **Fixed early.**
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::Arc,
 };
 
 use arc_swap::ArcSwap;
+use imbl::{HashMap, OrdMap};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -53,10 +54,11 @@ pub enum Refused {
     KeyTaken(NodeId, NodeId),
 }
 
-/// The members at one moment.
+/// The members at one moment. The next shares with it what has not changed.
 #[derive(Clone, Debug, Default)]
 pub struct Peers {
-    members: BTreeMap<NodeId, Arc<Peer>>,
+    members: OrdMap<NodeId, Arc<Peer>>,
+    voters: BTreeMap<NodeId, Arc<Peer>>,
     by_key: HashMap<KeyFingerprint, NodeId>,
     removed_ids: BTreeSet<NodeId>,
     removed_keys: BTreeSet<KeyFingerprint>,
@@ -71,6 +73,21 @@ impl Peers {
     /// All members, by id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Peer>> {
         self.members.values()
+    }
+
+    /// The same without a look at each.
+    pub fn ids(&self) -> impl Iterator<Item = NodeId> {
+        self.members.keys().copied()
+    }
+
+    /// Those that vote, by id.
+    pub fn voters(&self) -> impl Iterator<Item = &Arc<Peer>> {
+        self.voters.values()
+    }
+
+    /// How many there are.
+    pub fn count(&self) -> usize {
+        self.members.len()
     }
 
     /// Who proves itself by this key.
@@ -93,19 +110,17 @@ impl Peers {
 
     /// The members after an update.
     fn next(&self, members: Vec<Peer>, removed: &[Removed]) -> (Self, Vec<Refused>) {
-        let mut next = Self {
+        let next = Self {
             removed_ids: self.removed_ids.iter().copied().chain(removed.iter().map(|gone| gone.id)).collect(),
             removed_keys: self.removed_keys.iter().copied().chain(removed.iter().map(|gone| gone.key)).collect(),
             ..Self::default()
         };
-        let mut refused = Vec::new();
-        for peer in members {
-            match next.admit(peer, self) {
-                Ok(()) => {}
-                Err(reason) => refused.push(reason),
-            }
-        }
-        (next, refused)
+        next.with(members, self)
+    }
+
+    fn with(mut self, members: Vec<Peer>, before: &Self) -> (Self, Vec<Refused>) {
+        let refused = members.into_iter().filter_map(|peer| self.admit(peer, before).err()).collect();
+        (self, refused)
     }
 
     fn admit(&mut self, peer: Peer, before: &Self) -> Result<(), Refused> {
@@ -134,6 +149,10 @@ impl Peers {
 
     fn insert(&mut self, peer: Arc<Peer>) {
         self.by_key.insert(peer.key, peer.id);
+        match peer.role {
+            Role::Voter => self.voters.insert(peer.id, peer.clone()),
+            Role::Standby | Role::Worker => self.voters.remove(&peer.id),
+        };
         self.members.insert(peer.id, peer);
     }
 }
@@ -165,13 +184,22 @@ impl PeerTable {
     /// Puts the whole membership in force, at once for every connection. Removals add up over all calls.
     /// One owner calls this. Returns the entries refused; an id whose key differs keeps its old entry.
     pub fn replace(&self, members: Vec<Peer>, removed: &[Removed]) -> Vec<Refused> {
-        let (next, refused) = self.peers.load().next(members, removed);
+        self.put(self.peers.load().next(members, removed))
+    }
+
+    /// The same for members that are new or changed; all others stay.
+    pub fn amend(&self, changed: Vec<Peer>) -> Vec<Refused> {
+        let before = self.load();
+        self.put(Peers::clone(&before).with(changed, &before))
+    }
+
+    fn put(&self, (next, refused): (Peers, Vec<Refused>)) -> Vec<Refused> {
         self.peers.store(Arc::new(next));
         self.changes.send_modify(|count| *count += 1);
         refused
     }
 
-    /// Tells of every [`PeerTable::replace`].
+    /// Tells of every update.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
@@ -210,6 +238,31 @@ mod tests {
     fn an_update_is_the_whole_membership() {
         check(vec![(vec![peer(1, 1), peer(2, 2)], vec![])], &[], &[1, 2]);
         check(vec![(vec![peer(1, 1), peer(2, 2)], vec![]), (vec![peer(2, 2)], vec![])], &[], &[2]);
+    }
+
+    #[test]
+    fn an_amendment_is_judged_like_any_update() {
+        let table = PeerTable::new();
+        table.replace(vec![peer(1, 1), peer(2, 2)], &[removed(3, 3)]);
+        let voter = Peer { role: Role::Voter, ..peer(1, 1) };
+        let refused = table.amend(vec![voter.clone(), peer(2, 9), peer(3, 3), peer(4, 1), peer(5, 5)]);
+        let [one, two, three, four] = [1, 2, 3, 4].map(NodeId);
+        assert_eq!(refused, [Refused::KeyChanged(two), Refused::Removed(three), Refused::KeyTaken(four, one)]);
+        assert_eq!(
+            table.load().iter().map(|peer| Peer::clone(peer)).collect::<Vec<_>>(),
+            [voter, peer(2, 2), peer(5, 5)]
+        );
+    }
+
+    #[test]
+    fn voters_follow_their_roles() {
+        let (table, voter) = (PeerTable::new(), |id: u8| Peer { role: Role::Voter, ..peer(id.into(), id) });
+        let voters = || table.load().voters().map(|peer| peer.id.0).collect::<Vec<_>>();
+        table.replace(vec![voter(1), voter(2), peer(3, 3)], &[]);
+        table.amend(vec![peer(1, 1), voter(3)]);
+        assert_eq!(voters(), [2, 3]);
+        table.replace(vec![voter(3)], &[]);
+        assert_eq!(voters(), [3]);
     }
 
     #[test]

@@ -25,7 +25,7 @@ use tokio::{
 };
 use tracing::{debug, warn};
 
-use crate::{Caller, Channel, Dial, Method, NodeId, PeerTable, Protocol, Role, Serve};
+use crate::{Caller, Channel, Dial, Method, NodeId, PeerTable, Protocol, Serve};
 
 /// The one method of [`Protocol::Pipe`].
 const PIPE: Method = Method(0);
@@ -127,7 +127,7 @@ impl PipeListener {
     fn voters(&self) -> Vec<NodeId> {
         let live = self.live.borrow().clone();
         let peers = self.peers.load();
-        let voters = peers.iter().filter(|peer| peer.role == Role::Voter).map(|peer| peer.id);
+        let voters = peers.voters().map(|peer| peer.id);
         let (mut first, mut last): (Vec<_>, Vec<_>) = voters.partition(|voter| live.contains(voter));
         let turn = self.next.fetch_add(1, Ordering::Relaxed);
         for group in [&mut first, &mut last] {

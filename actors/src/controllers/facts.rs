@@ -22,17 +22,17 @@ pub(super) fn of(view: &View, context: &Context) -> Cluster {
     let secrets = key.and_then(|key| Secrets::open(view, &key).ok());
     Cluster {
         root_ca_pem: secrets.map(|secrets| secrets.api_authority_pem()).unwrap_or_default(),
-        members: member::members(view).into_iter().map(|member| told(member, context)).collect(),
+        members: context.members(view).iter().map(|member| told(member, context)).collect(),
         dns: member::cluster(view).as_ref().map(dns_addresses).unwrap_or_default(),
     }
 }
 
-fn told(member: membership::Member, context: &Context) -> Member {
+fn told(member: &membership::Member, context: &Context) -> Member {
     let own = member.id == context.id();
     let silence = context.liveness.silence(member.id).filter(|_| !own);
     let reachable = context.paths.borrow().as_ref().is_some_and(|paths| paths.get(&member.id) == Some(&true));
     let silent = silence.map(|silence| Silence { since: before(silence), reachable });
-    Member { id: member.id.to_string(), name: member.name, api_addresses: member.api_addresses, silent }
+    Member { id: member.id.to_string(), name: member.name.clone(), api_addresses: member.api_addresses.clone(), silent }
 }
 
 fn before(past: Duration) -> Timestamp {

@@ -150,7 +150,7 @@ impl Feeder {
     ) -> Result<(), Error> {
         let end = Instant::now() + RETELL;
         let known = members.borrow_and_update().clone();
-        self.tell_members(orders, known.as_deref()).await?;
+        let mut told = self.tell_members(orders, None, known.clone()).await?;
         let mut changes = self.tell_all(orders, known.as_deref()).await?;
         let mut routes = self.context.routes.subscribe();
         let mut routed = routes.borrow_and_update().clone();
@@ -185,7 +185,7 @@ impl Feeder {
                 }
                 News::Members => {
                     let known = members.borrow_and_update().clone();
-                    self.tell_members(orders, known.as_deref()).await?;
+                    told = self.tell_members(orders, told, known.clone()).await?;
                     send(orders, pools(known.as_deref())).await?;
                     policies.set_dns(known.as_deref().map(dns).unwrap_or_default());
                 }
@@ -197,11 +197,21 @@ impl Feeder {
         }
     }
 
-    async fn tell_members(&self, orders: &mut LinkOrders, feed: Option<&Feed>) -> Result<(), Error> {
-        let Some((feed, node)) = feed.and_then(|feed| Some((feed, self.node(feed)?))) else { return Ok(()) };
-        send(orders, Order::Node(node)).await?;
-        let others = feed.members.iter().filter(|member| member.id != self.context.id());
-        send(orders, Order::Peers(others.map(peer).collect())).await
+    /// Tells what is news to a data plane that was told a feed before; returns the one that it knows now.
+    async fn tell_members(
+        &self,
+        orders: &mut LinkOrders,
+        told: Option<Arc<Feed>>,
+        feed: Option<Arc<Feed>>,
+    ) -> Result<Option<Arc<Feed>>, Error> {
+        let Some((node, feed)) = feed.and_then(|feed| Some((self.node(&feed)?, feed))) else { return Ok(told) };
+        let other = |member: &Member| (member.id != self.context.id()).then(|| peer(member));
+        let peers = match told.and_then(|told| feed.changed_since(&told)) {
+            Some(changed) => Order::SomePeers(changed.into_iter().filter_map(other).collect()),
+            None => Order::Peers(feed.members.iter().map(Arc::as_ref).filter_map(other).collect()),
+        };
+        send_all(orders, [Order::Node(node), peers]).await?;
+        Ok(Some(feed))
     }
 
     /// Tells every object, and returns what will change of them.
@@ -237,7 +247,7 @@ impl Feeder {
     }
 
     fn node(&self, feed: &Feed) -> Option<NodeFacts> {
-        let own = feed.members.iter().find(|member| member.id == self.context.id())?;
+        let own = feed.member(self.context.id())?;
         let cluster = feed.cluster.as_ref()?;
         Some(NodeFacts {
             id: own.id,
@@ -256,7 +266,7 @@ impl Feeder {
     /// Has it written down where this node's pods' endpoint listens, where that is news. Until then others try the usual port.
     async fn announce(&self, feed: &Feed) {
         let addresses = self.context.config.pod_addresses();
-        let own = feed.members.iter().find(|member| member.id == self.context.id());
+        let own = feed.member(self.context.id());
         if own.is_none_or(|own| own.pod_addresses == addresses) {
             return;
         }

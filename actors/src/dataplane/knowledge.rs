@@ -118,6 +118,14 @@ impl Knowledge {
         self.change(|kept| replace(&mut kept.peers, peers));
     }
 
+    /// Takes note of peers that are new or have changed.
+    pub(super) fn amend_peers(&self, changed: Vec<PeerFacts>) {
+        self.change(|kept| {
+            let all: BTreeMap<_, _> = kept.peers.iter().cloned().chain(changed).map(|peer| (peer.id, peer)).collect();
+            replace(&mut kept.peers, all.into_values().collect())
+        });
+    }
+
     /// Takes note of an object, or of its end.
     pub(super) fn set_object(&self, object: ObjectRef, json: Option<Vec<u8>>) {
         self.change(|kept| {

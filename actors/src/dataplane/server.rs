@@ -90,6 +90,7 @@ impl Server {
                     knowledge.set_node(node);
                 }
                 Order::Peers(peers) => knowledge.set_peers(peers),
+                Order::SomePeers(peers) => knowledge.amend_peers(peers),
                 Order::Begin => named = Some((ObjectKind::SERVED.to_vec(), BTreeSet::new())),
                 Order::BeginOf(kinds) => named = Some((kinds, BTreeSet::new())),
                 Order::Object { object, json } => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use net::NodeId;
 use net::dataplane::wire::ObjectRef;
-use net::dataplane::{DataplaneListener, Link, ObjectKind, Order, Report, connect};
+use net::dataplane::{DataplaneListener, Link, ObjectKind, Order, PeerFacts, Report, connect};
 use net::overlay::PathState;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -164,4 +164,21 @@ async fn who_asks_it_to_end_says_what_becomes_of_the_kernels_part() {
         let (_, asked) = timeout(PATIENCE, async { tokio::join!(process, asked) }).await.unwrap();
         asked.unwrap();
     }
+}
+
+#[tokio::test]
+async fn peers_that_changed_are_told_alone() {
+    let peer = |id: u8, name: &str| PeerFacts {
+        id: NodeId(id.into()),
+        name: name.into(),
+        key: net::KeyFingerprint([id; 32]),
+        addresses: Vec::new(),
+        pod_ranges: Vec::new(),
+    };
+    let fixture = Fixture::start();
+    let mut link = fixture.link().await;
+    link.send(Order::Peers(vec![peer(1, "stays"), peer(3, "old")])).await.unwrap();
+    link.send(Order::SomePeers(vec![peer(2, "comes"), peer(3, "new")])).await.unwrap();
+    fixture.settled(&mut link).await;
+    assert_eq!(fixture.knowledge.peers(), [peer(1, "stays"), peer(2, "comes"), peer(3, "new")]);
 }

@@ -86,6 +86,7 @@ fn news_make_the_same_as_all_of_it() {
         let known = world.feed();
         step(&mut world);
         assert_eq!(world.news(&known), Some(world.feed()), "step {number}");
+        assert_eq!(known.then(&world.0.view()), Some(world.feed()), "step {number}");
     }
 }
 
@@ -95,7 +96,30 @@ fn news_tell_of_changed_members_only() {
     let known = world.feed();
     world.joins(6);
     let news = News::of(&world.0.view(), known.revision).expect("it is founded");
-    assert_eq!(news.changed.members, [a_member(6)]);
+    assert_eq!(news.changed.members, [Arc::new(a_member(6))]);
+}
+
+#[test]
+fn only_who_changed_is_put_into_the_table_unless_somebody_went() {
+    let mut world = founded();
+    let first = world.feed();
+    let moved = Member { zone: "z".into(), ..a_member(3) };
+    world.write(vec![put(keys::member(NodeId(3)), &moved)]);
+    world.joins(6);
+    let second = world.feed();
+    assert_eq!(second.changed_since(&first), Some(vec![&moved, &a_member(6)]));
+    assert_eq!(second.changed_since(&second), Some(Vec::new()));
+    assert_eq!(first.changed_since(&second), None, "the last one is missing");
+    world.apply(remove(&a_member(2), RequestId(0)));
+    assert_eq!(world.feed().changed_since(&second), None);
+}
+
+#[test]
+fn a_feed_from_further_on_is_no_base_for_an_older_state() {
+    let mut world = founded();
+    let (view, expect) = (world.0.view(), world.feed());
+    world.write(vec![put(keys::member(NodeId(3)), &Member { zone: "z".into(), ..a_member(3) })]);
+    assert_eq!(world.feed().then(&view), Some(expect));
 }
 
 #[test]

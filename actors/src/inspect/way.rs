@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use membership::{Member, NodeId};
 use net::pod::overlay_address;
@@ -22,7 +23,7 @@ pub(super) struct Facts {
     pub(super) cluster: BTreeMap<String, ClusterPolicy>,
     pub(super) services: BTreeMap<ObjectKey, Service>,
     pub(super) slices: BTreeMap<ObjectKey, Slice>,
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<Arc<Member>>,
     /// The node that asks, and which others it reaches.
     pub(super) own: NodeId,
     pub(super) paths: BTreeMap<NodeId, bool>,
@@ -135,7 +136,10 @@ impl Facts {
     }
 
     fn node_at(&self, address: IpAddr) -> Option<&Member> {
-        self.members.iter().find(|member| member.pod_ranges.iter().any(|range| range.contains(&address)))
+        self.members
+            .iter()
+            .find(|member| member.pod_ranges.iter().any(|range| range.contains(&address)))
+            .map(Arc::as_ref)
     }
 
     fn pod_at(&self, address: IpAddr) -> Option<(&ObjectKey, &Pod)> {

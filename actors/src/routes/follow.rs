@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership::{NodeId, Role};
+use membership::NodeId;
 use net::calls::ROUTES;
 use net::{Dial, Protocol};
 use supervisor::Error;
@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(15);
 pub(super) async fn run(context: &Context) -> Result<(), Error> {
     let voters: Vec<NodeId> = {
         let members = context.peers.load();
-        members.iter().filter(|peer| peer.role == Role::Voter && peer.id != context.id()).map(|peer| peer.id).collect()
+        members.voters().filter(|peer| peer.id != context.id()).map(|peer| peer.id).collect()
     };
     for voter in voters {
         if let Err(error) = hear(context, voter).await {

@@ -27,9 +27,10 @@ pub fn removed(view: &View) -> Vec<(NodeId, KeyFingerprint)> {
     let claims = view.claims(keys::ID_CLAIMS);
     let parsed = claims.filter_map(|(name, key)| {
         let id = name.strip_prefix(keys::ID_CLAIMS)?.parse().ok()?;
-        Some((id, key.parse().ok()?))
+        Some((id, key))
     });
-    parsed.filter(|(id, _)| view.get(&keys::member(*id)).is_none()).collect()
+    let gone = parsed.filter(|(id, _)| view.get(&keys::member(*id)).is_none());
+    gone.filter_map(|(id, key)| Some((id, key.parse().ok()?))).collect()
 }
 
 /// Whether anybody was removed after that revision.

@@ -89,7 +89,9 @@ pub struct KeyFingerprint(pub [u8; 32]);
 
 impl fmt::Display for KeyFingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        let mut digits = [0; 64];
+        hex::encode_to_slice(self.0, &mut digits).map_err(|_| fmt::Error)?;
+        f.write_str(str::from_utf8(&digits).map_err(|_| fmt::Error)?)
     }
 }
 
@@ -108,16 +110,9 @@ impl FromStr for KeyFingerprint {
     type Err = KeyFingerprintError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let bytes = text.as_bytes();
-        if bytes.len() != 64 {
-            return Err(KeyFingerprintError);
-        }
-        let mut out = [0; 32];
-        for (slot, pair) in out.iter_mut().zip(bytes.chunks_exact(2)) {
-            let pair = std::str::from_utf8(pair).map_err(|_| KeyFingerprintError)?;
-            *slot = u8::from_str_radix(pair, 16).map_err(|_| KeyFingerprintError)?;
-        }
-        Ok(Self(out))
+        let mut bytes = [0; 32];
+        hex::decode_to_slice(text, &mut bytes).map_err(|_| KeyFingerprintError)?;
+        Ok(Self(bytes))
     }
 }
 

@@ -155,6 +155,8 @@ pub enum Order {
     },
     /// A full list of the objects of these kinds follows.
     BeginOf(Vec<ObjectKind>),
+    /// Other members that are new or have changed; the rest stays.
+    SomePeers(Vec<PeerFacts>),
 }
 
 /// What the data plane says.

@@ -54,7 +54,7 @@ fn facts() -> Facts {
             .map(|one| (key("front-1"), one))
             .into_iter()
             .collect(),
-        members: vec![node()],
+        members: vec![node().into()],
         ..Facts::default()
     }
 }

@@ -46,7 +46,12 @@ pub(crate) async fn ping(context: &Context, name: &str, limit: Duration) -> Resu
 
 /// All members, as this node knows them.
 pub(crate) fn members(context: &Context) -> Vec<Member> {
-    context.feed.borrow().as_ref().map(|feed| feed.members.clone()).unwrap_or_default()
+    context
+        .feed
+        .borrow()
+        .as_ref()
+        .map(|feed| feed.members.iter().map(|member| Member::clone(member)).collect())
+        .unwrap_or_default()
 }
 
 /// Asks a member at both endpoints at once.

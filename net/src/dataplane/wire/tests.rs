@@ -53,6 +53,7 @@ fn the_first_version_of_each_order_is_read_for_ever() {
         (Order::Observe, "0006"),
         (Order::Stop { remove: true }, "000701"),
         (Order::BeginOf(ObjectKind::POLICIES.to_vec()), "0008020506"),
+        (Order::SomePeers(Vec::new()), "000900"),
     ] {
         let sample = sample.replace(' ', "");
         assert_eq!(hex(&order.clone().encode()), sample, "{order:?}");

@@ -50,7 +50,7 @@ const OF_DATAPLANE: &str = "dataplane.";
 /// As the cluster told it last.
 fn pod_ranges(data_dir: &Path, name: &str) -> Option<Vec<IpNet>> {
     let feed: Feed = serde_json::from_slice(&fs::read(data_dir.join(FEED)).ok()?).ok()?;
-    Some(feed.members.into_iter().find(|member| member.name == name)?.pod_ranges)
+    Some(feed.members.into_iter().find(|member| member.name == name)?.pod_ranges.clone())
 }
 
 /// What was known of a node before anything of it was removed.
