@@ -25,6 +25,9 @@ use tokio::runtime::Runtime;
 /// Nodes that join at once: as many machines as may be started together.
 const AT_ONCE: usize = 200;
 
+/// A node that has not joined within its minute is started again, as its unit would be; each time is a line on standard error.
+const STARTS: usize = 3;
+
 /// What is the same for all nodes.
 struct Swarm {
     system: ActorSystem,
@@ -80,6 +83,16 @@ impl Swarm {
         let config = config(&self.folder, number);
         std::fs::create_dir_all(&config.state_dir)?;
         machine::data_plane(&config.state_dir)?;
+        for _ in 1..STARTS {
+            match self.enter(config.clone()).await {
+                Ok(node) => return Ok(node),
+                Err(error) => eprintln!("node {number} starts again: {error}"),
+            }
+        }
+        self.enter(config).await
+    }
+
+    async fn enter(&self, config: Config) -> Result<Node> {
         let token: Token = self.token.parse()?;
         let entrance = Entrance::Join { addresses: vec![self.address], token, replace: false };
         Ok(Node::start(&self.system, config, entrance).await?)

@@ -10,7 +10,6 @@ use crate::{
     Target,
     client::{Client, JSON},
     events::Events,
-    requests::spread,
     sample::Sample,
 };
 
@@ -29,8 +28,7 @@ pub(crate) async fn nodes(target: &Target) -> Result<Sample> {
 
 /// `count` Deployments with a Service each, until all their pods are ready.
 pub(crate) async fn deploy(target: &Target) -> Result<Sample> {
-    spread(&target.client, target.count, create).await?;
-    rolled_out(target, 1).await
+    in_waves(target, 1, create).await
 }
 
 /// Another template for each, until all pods have it and are ready.
@@ -40,8 +38,24 @@ pub(crate) async fn roll(target: &Target) -> Result<Sample> {
         let patch = r#"{"spec":{"template":{"metadata":{"labels":{"version":"2"}}}}}"#;
         client.call(Method::PATCH, &path, "application/merge-patch+json", patch.into()).await.map(drop)
     };
-    spread(&target.client, target.count, change).await?;
-    rolled_out(target, 2).await
+    in_waves(target, 2, change).await
+}
+
+/// Brings all Deployments to a generation, a namespace at a time: all nodes share this machine's cores, and one that falls behind for seconds
+/// loses its connections.
+async fn in_waves<F>(target: &Target, generation: u64, change: impl Fn(Client, u64) -> F) -> Result<Sample>
+where
+    F: Future<Output = Result<()>>,
+{
+    let start = Instant::now();
+    for first in (0..target.count).step_by(NEIGHBOURS as usize) {
+        let wave = first..target.count.min(first + NEIGHBOURS);
+        for number in wave.clone() {
+            change(target.client.clone(), number).await?;
+        }
+        rolled_out(target, &namespace(first), wave.end - first, generation).await?;
+    }
+    Ok(Sample::new(target.count, Vec::new(), start.elapsed(), 0))
 }
 
 /// Until no endpoint is ready on the first `count` nodes, which are dead.
@@ -80,12 +94,12 @@ async fn create(client: Client, number: u64) -> Result<()> {
     Ok(())
 }
 
-async fn rolled_out(target: &Target, generation: u64) -> Result<Sample> {
+async fn rolled_out(target: &Target, namespace: &str, count: u64, generation: u64) -> Result<Sample> {
     let is = |deployment: &Value| {
         let (status, counts) = (&deployment["status"], ["replicas", "updatedReplicas", "readyReplicas"]);
         status["observedGeneration"] == generation && counts.iter().all(|count| status[count] == REPLICAS)
     };
-    until(target, "/apis/apps/v1/deployments", is, target.count).await
+    until(target, &format!("/apis/apps/v1/namespaces/{namespace}/deployments"), is, count).await
 }
 
 /// Until so many objects of a collection are so. As an informer does, it begins anew where its watch ends.

@@ -68,10 +68,7 @@ impl Fleet {
         self.done.push(stage);
         let deployments = lab.deployments;
         match stage {
-            Stage::Join => self.costs(|fleet| {
-                fleet.swarms.iter_mut().try_for_each(|(swarm, count)| swarm.grow(*count))?;
-                fleet.load(lab, "fleet-nodes", lab.workers)
-            }),
+            Stage::Join => self.join(lab),
             Stage::Deploy => self.costs(|fleet| fleet.load(lab, "fleet-deploy", deployments)),
             Stage::Rest => self.costs(|_| {
                 // measured: what processes take over time is what this is about
@@ -88,6 +85,15 @@ impl Fleet {
                 Ok(Measured { value: gap.as_secs_f64(), ..Measured::default() })
             }
         }
+    }
+
+    fn join(&mut self, lab: &Lab) -> Result<Measured> {
+        let measured = self.costs(|fleet| {
+            fleet.swarms.iter_mut().try_for_each(|(swarm, count)| swarm.grow(*count))?;
+            fleet.load(lab, "fleet-nodes", lab.workers)
+        })?;
+        let restarts: usize = self.swarms.iter().map(|(swarm, _)| swarm.restarts()).sum::<Result<_>>()?;
+        Ok(Measured { note: format!("{}; {restarts} started again", measured.note), ..measured })
     }
 
     fn load(&self, lab: &Lab, what: &str, count: u32) -> Result<()> {

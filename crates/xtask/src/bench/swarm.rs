@@ -11,9 +11,9 @@ use anyhow::{Context, Result, ensure};
 
 use super::{lab::Programs, said};
 
-/// Runs a program behind all others: on machines of their own, workers would take no processor from voters. And without rights: volumes are
+/// Runs a program a little behind others: on machines of their own, workers would take no processor from voters, nor wait for it. And without rights: volumes are
 /// folders then, where one kernel would have the mounts of a thousand.
-const APART: [&str; 5] = ["-n", "10", "setpriv", "--bounding-set=-all", "--inh-caps=-all"];
+const APART: [&str; 5] = ["-n", "2", "setpriv", "--bounding-set=-all", "--inh-caps=-all"];
 
 /// Dropped, it is killed.
 #[derive(Debug)]
@@ -52,8 +52,18 @@ impl Swarm {
         writeln!(self.child.stdin.as_mut().context("it has an input")?, "{workers}")?;
         let mut answer = String::new();
         BufReader::new(self.child.stdout.as_mut().context("it has an output")?).read_line(&mut answer)?;
-        ensure!(!answer.is_empty(), "the swarm ended: {}", std::fs::read_to_string(&self.log)?);
+        ensure!(!answer.is_empty(), "the swarm ended: {}", self.last_words()?);
         Ok(())
+    }
+
+    /// How often one of its workers gave up joining, and was started again.
+    pub(crate) fn restarts(&self) -> Result<usize> {
+        Ok(std::fs::read_to_string(&self.log)?.matches("starts again").count())
+    }
+
+    fn last_words(&self) -> Result<String> {
+        let log = std::fs::read_to_string(&self.log)?;
+        Ok(log[log.rfind("Error: ").unwrap_or(0)..].into())
     }
 
     /// Process id.
