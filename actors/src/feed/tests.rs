@@ -1,5 +1,7 @@
 //! News of members, put onto what a node knows.
 
+use std::collections::BTreeMap;
+
 use membership::{Role, VoterPreference, found, member::put, remove};
 use store::{Command, Entry, Op, RequestId, State};
 

@@ -1,6 +1,7 @@
 //! Bytes through a worker to a voter over real TCP and QUIC: half-close, failover, no voter at all.
 
 use super::*;
+use crate::Role;
 use crate::testing::{Node, authority, soon};
 
 /// Says its name, repeats what it hears, and says goodbye when the client has finished.
