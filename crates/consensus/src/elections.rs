@@ -110,16 +110,14 @@ impl Clock {
         if is_due || heard_until.is_none() {
             inner.raft.trigger().heartbeat().await?;
         }
-        self.pulse_until(heard_until);
+        self.keep_pulsing(heard_until.is_some());
         Ok(heard_until.map_or(period, |until| clock::until_tick(CALL_PERIOD / 2).min(until - Instant::now())))
     }
 
-    fn pulse_until(&mut self, until: Option<Instant>) {
-        let beat = until.map(|until| Beat { term: self.term, to: self.others.clone(), until });
-        match (beat.filter(|beat| !beat.to.is_empty()), &self.pacemaker) {
-            (Some(beat), Some(pacemaker)) => pacemaker.set(beat),
-            (beat, _) => self.pacemaker = beat.map(|beat| Pacemaker::start(&self.inner, beat)),
-        }
+    fn keep_pulsing(&mut self, arrive: bool) {
+        let running = self.pacemaker.take();
+        let start = || Pacemaker::start(&self.inner, Beat { term: self.term, to: self.others.clone() });
+        self.pacemaker = (arrive && !self.others.is_empty()).then(|| running.unwrap_or_else(start));
     }
 
     /// Campaigns where no leader is heard; tells after how long to look again.

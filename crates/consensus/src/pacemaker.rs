@@ -6,7 +6,7 @@
 use std::{sync::Arc, thread, time::Duration};
 
 use net::{NodeId, Protocol};
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 
 use crate::node::Inner;
 
@@ -15,13 +15,13 @@ use crate::node::Inner;
 pub(crate) struct Beat {
     pub(crate) term: u64,
     pub(crate) to: Vec<NodeId>,
-    /// A leader that hangs falls silent then.
-    pub(crate) until: Instant,
 }
 
 /// Ends when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Pacemaker(watch::Sender<Beat>);
+pub(crate) struct Pacemaker {
+    _told: watch::Sender<Beat>,
+}
 
 impl Pacemaker {
     /// In a simulation, and where no thread is to be had, it is a task.
@@ -46,12 +46,7 @@ impl Pacemaker {
                 }
             });
         }
-        Self(told)
-    }
-
-    /// Sends this from now on.
-    pub(crate) fn set(&self, beat: Beat) {
-        self.0.send_replace(beat);
+        Self { _told: told }
     }
 }
 
@@ -61,8 +56,9 @@ fn period(inner: &Inner) -> Duration {
 }
 
 impl Beat {
+    /// A leader that hangs hears no more that they arrive, and falls silent.
     fn send(&self, inner: &Inner) {
-        if Instant::now() < self.until && !inner.pulses.has_resigned(self.term) {
+        if inner.pulses.arrive_until(&self.to).is_some() && !inner.pulses.has_resigned(self.term) {
             self.to.iter().for_each(|id| _ = inner.dial.pulse(*id, Protocol::Raft, self.term));
         }
     }
