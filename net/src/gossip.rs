@@ -1,4 +1,4 @@
-//! Who is alive, by gossip: each node tells a few tiny values, and the others notice when it falls silent.
+//! Who is alive, by gossip: each node counts up, and the others notice when it falls silent.
 //!
 //! Chitchat (scuttlebutt, phi-accrual failure detection) over [`crate::Protocol::Gossip`]. **Gossip is a hint**,
 //! relayed and forgeable by any member: only ids of the peer table are believed, and keys, addresses and roles never
@@ -33,18 +33,6 @@ use transport::{Messages, address_of, node_at};
 mod inbound;
 mod outbound;
 mod transport;
-
-/// Key of the data plane's liveness value.
-pub const NET: &str = "net";
-
-/// Key of the control process' liveness value.
-pub const AGENT: &str = "agent";
-
-/// Values of one node: gossip carries liveness, not state.
-const VALUES_LIMIT: usize = 8;
-
-/// Longest key and longest value, in bytes.
-const TEXT_LIMIT: usize = 64;
 
 /// Messages that may wait to be read: some rounds of a large cluster; more are lost, as on UDP.
 const INBOX: usize = 256;
@@ -84,25 +72,10 @@ pub struct GossipConfig {
     pub voters_only: watch::Receiver<bool>,
 }
 
-/// A value that is too much for gossip.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SetError {
-    /// Key or value too long.
-    #[error("gossip key {0:?} or its value is longer than {TEXT_LIMIT} bytes")]
-    TooLong(String),
-    /// Too many keys.
-    #[error("gossip key {0:?} would be one more than {VALUES_LIMIT}")]
-    TooMany(String),
-}
-
-type Values = BTreeMap<NodeId, BTreeMap<String, String>>;
-
 /// A running gossip; ends when dropped.
 #[derive(Debug)]
 pub struct Gossip {
-    own: watch::Sender<BTreeMap<String, String>>,
     live: watch::Receiver<BTreeSet<NodeId>>,
-    values: watch::Receiver<Values>,
     inbound: Arc<Inbound>,
     task: JoinHandle<()>,
     #[cfg(test)]
@@ -120,9 +93,7 @@ impl Gossip {
     ///
     /// [`Protocol::Gossip`]: crate::Protocol::Gossip
     pub fn start(config: GossipConfig, dial: Arc<dyn Dial>, peers: Arc<PeerTable>) -> Self {
-        let (own, own_reader) = watch::channel(BTreeMap::new());
         let (live_writer, live) = watch::channel(BTreeSet::from([config.id]));
-        let (values_writer, values) = watch::channel(Values::new());
         let inbound = Arc::new(Inbound::default());
         #[cfg(test)]
         let fault = Arc::new(tokio::sync::Notify::new());
@@ -131,17 +102,13 @@ impl Gossip {
             dial,
             peers,
             inbound: inbound.clone(),
-            own: own_reader,
             live: live_writer,
-            values: values_writer,
             #[cfg(test)]
             fault: fault.clone(),
         };
         let task = tokio::spawn(runner.run());
         Self {
-            own,
             live,
-            values,
             inbound,
             task,
             #[cfg(test)]
@@ -163,32 +130,6 @@ impl Gossip {
     pub fn live(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.live.clone()
     }
-
-    /// Tells all members a value of this node.
-    ///
-    /// # Errors
-    /// [`SetError`]; nothing is changed then.
-    pub fn set(&self, key: &str, value: &str) -> Result<(), SetError> {
-        if key.len() > TEXT_LIMIT || value.len() > TEXT_LIMIT {
-            return Err(SetError::TooLong(key.chars().take(TEXT_LIMIT).collect()));
-        }
-        let mut fits = true;
-        self.own.send_if_modified(|values| {
-            fits = values.len() < VALUES_LIMIT || values.contains_key(key);
-            fits && values.insert(key.into(), value.into()).as_deref() != Some(value)
-        });
-        if fits { Ok(()) } else { Err(SetError::TooMany(key.into())) }
-    }
-
-    /// A live member's value, as last heard.
-    pub fn get(&self, node: NodeId, key: &str) -> Option<String> {
-        self.values.borrow().get(&node)?.get(key).cloned()
-    }
-
-    /// Wakes when a value of a live member changes.
-    pub fn changes(&self) -> watch::Receiver<BTreeMap<NodeId, BTreeMap<String, String>>> {
-        self.values.clone()
-    }
 }
 
 struct Runner {
@@ -196,9 +137,7 @@ struct Runner {
     dial: Arc<dyn Dial>,
     peers: Arc<PeerTable>,
     inbound: Arc<Inbound>,
-    own: watch::Receiver<BTreeMap<String, String>>,
     live: watch::Sender<BTreeSet<NodeId>>,
-    values: watch::Sender<Values>,
     #[cfg(test)]
     fault: Arc<tokio::sync::Notify>,
 }
@@ -239,18 +178,17 @@ impl Runner {
         }
     }
 
-    async fn spawn(&mut self) -> anyhow::Result<Running> {
+    async fn spawn(&self) -> anyhow::Result<Running> {
         let (sender, inbox) = mpsc::channel(INBOX);
         self.inbound.connect(sender);
         let (heard, live) = (self.inbound.heard.clone(), self.live.subscribe());
         let is_near = Arc::new(move |node| heard.pulses(node) && live.borrow().contains(&node));
         let messages = Messages::new(self.dial.clone(), self.config.id, self.config.interval, is_near, inbox);
-        let own = self.own.borrow_and_update().clone();
-        chitchat::spawn_chitchat(chitchat_config(&self.config), own.into_iter().collect(), &messages).await.map(Running)
+        chitchat::spawn_chitchat(chitchat_config(&self.config), Vec::new(), &messages).await.map(Running)
     }
 
     /// Until chitchat ends, or this node has no part in it any more.
-    async fn follow(&mut self, handle: &Running) {
+    async fn follow(&self, handle: &Running) {
         let handle = &handle.0;
         let mut seen = handle.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         let (mut changes, mut voters_only) = (self.peers.changes(), self.config.voters_only.clone());
@@ -274,20 +212,9 @@ impl Runner {
                     self.pulse(handle);
                     self.call(handle, &mut turn);
                 }
-                Ok(()) = self.own.changed() => self.tell(handle).await,
                 () = fault.notified() => handle.abort(),
             }
         }
-    }
-
-    async fn tell(&mut self, handle: &ChitchatHandle) {
-        let own = self.own.borrow_and_update().clone();
-        handle
-            .with_chitchat(|chitchat| {
-                let state = chitchat.self_node_state();
-                own.iter().for_each(|(key, value)| state.set(key, value));
-            })
-            .await;
     }
 
     /// Whether two members show each other that they live: those who decide by it are voters, and all want to know which of them do.
@@ -314,21 +241,10 @@ impl Runner {
     /// Believes of what is seen only members, each at the address that its id makes.
     fn publish(&self, seen: &BTreeMap<ChitchatId, NodeState>) {
         let peers = self.peers.load();
-        let mut values = Values::from([(self.config.id, self.own.borrow().clone())]);
-        for (id, state) in seen {
-            // Generations of one node follow each other in order: the newest wins.
-            match node_at(id.gossip_advertise_addr).filter(|node| node.to_string() == *id.node_id) {
-                Some(node)
-                    if node != self.config.id && peers.get(node).is_some_and(|peer| !self.is_silent(&peers, peer)) =>
-                {
-                    values.insert(node, told(state));
-                }
-                _ => {}
-            }
-        }
-        let live: BTreeSet<_> = values.keys().copied().collect();
-        self.values.send_if_modified(|old| replace(old, values));
-        self.live.send_if_modified(|old| replace(old, live));
+        let told = |id: &ChitchatId| node_at(id.gossip_advertise_addr).filter(|node| node.to_string() == *id.node_id);
+        let is_believed = |node: &NodeId| peers.get(*node).is_some_and(|peer| !self.is_silent(&peers, peer));
+        let live: BTreeSet<_> = seen.keys().filter_map(told).filter(is_believed).chain([self.config.id]).collect();
+        self.live.send_if_modified(|old| std::mem::replace(old, live) != *old);
     }
 
     /// Calls on some members that are not seen alive, all in their turn.
@@ -362,19 +278,6 @@ impl NoFault {
     fn notified(&self) -> std::future::Pending<()> {
         std::future::pending()
     }
-}
-
-fn replace<T: PartialEq>(old: &mut T, new: T) -> bool {
-    let changed = *old != new;
-    *old = new;
-    changed
-}
-
-/// What a node tells, within the limits that it should have kept.
-fn told(state: &NodeState) -> BTreeMap<String, String> {
-    let fits = |(key, value): &(&str, &str)| key.len() <= TEXT_LIMIT && value.len() <= TEXT_LIMIT;
-    let told = state.key_values().filter(fits).take(VALUES_LIMIT);
-    told.map(|(key, value)| (key.into(), value.into())).collect()
 }
 
 fn chitchat_config(config: &GossipConfig) -> ChitchatConfig {

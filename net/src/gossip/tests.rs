@@ -1,4 +1,4 @@
-//! Three nodes over real QUIC: they find each other, tell values, notice a crash, and believe only members.
+//! Three nodes over real QUIC: they find each other, notice a crash, and believe only members.
 
 use std::time::Instant;
 
@@ -28,25 +28,13 @@ async fn until_live(gossip: &Gossip, expect: &BTreeSet<NodeId>) {
     soon(gossip.live().wait_for(|live| live == expect)).await.unwrap();
 }
 
-async fn until_told(gossip: &Gossip, node: NodeId, key: &str, value: &str) {
-    let told =
-        |values: &Values| values.get(&node).and_then(|values| values.get(key)).map(String::as_str) == Some(value);
-    soon(gossip.changes().wait_for(told)).await.unwrap();
-    assert_eq!(gossip.get(node, key).as_deref(), Some(value));
-}
-
 #[tokio::test]
-async fn three_nodes_converge_tell_values_and_notice_a_crash() {
+async fn three_nodes_converge_and_notice_a_crash() {
     let nodes = voters(&authority(), 3);
     let mut gossips: Vec<_> = nodes.iter().map(|node| start(node, 1)).collect();
     for gossip in &gossips {
         until_live(gossip, &ids(&nodes)).await;
     }
-    gossips[0].set(NET, "up").unwrap();
-    until_told(&gossips[1], nodes[0].id(), NET, "up").await;
-    until_told(&gossips[2], nodes[0].id(), NET, "up").await;
-    gossips[0].set(NET, "draining").unwrap();
-    until_told(&gossips[2], nodes[0].id(), NET, "draining").await;
 
     let crashed = gossips.pop().unwrap();
     let started = Instant::now();
@@ -60,7 +48,6 @@ async fn three_nodes_converge_tell_values_and_notice_a_crash() {
     for gossip in &gossips {
         until_live(gossip, &ids(&nodes)).await;
     }
-    until_told(&gossips[2], nodes[0].id(), NET, "draining").await;
 }
 
 #[tokio::test]
@@ -117,23 +104,15 @@ async fn who_does_not_vote_stands_aside_until_it_does() {
 }
 
 #[tokio::test]
-async fn gossip_that_breaks_starts_anew_with_its_values() {
-    let nodes = voters(&authority(), 2);
+async fn gossip_that_breaks_starts_anew() {
+    let ca = authority();
+    let nodes = voters(&ca, 2);
     let gossips: Vec<_> = nodes.iter().map(|node| start(node, 1)).collect();
-    gossips[0].set(AGENT, "1").unwrap();
-    until_told(&gossips[1], nodes[0].id(), AGENT, "1").await;
+    until_live(&gossips[1], &ids(&nodes)).await;
     gossips[0].fault.notify_one();
-    gossips[0].set(AGENT, "2").unwrap();
-    until_told(&gossips[1], nodes[0].id(), AGENT, "2").await;
-    until_live(&gossips[0], &ids(&nodes)).await;
-}
-
-#[tokio::test]
-async fn values_stay_tiny() {
-    let nodes = voters(&authority(), 1);
-    let gossip = start(&nodes[0], 1);
-    assert_eq!(gossip.set(NET, &"x".repeat(65)), Err(SetError::TooLong(NET.into())));
-    (0..VALUES_LIMIT).for_each(|key| gossip.set(&key.to_string(), "x").unwrap());
-    assert_eq!(gossip.set("more", "x"), Err(SetError::TooMany("more".into())));
-    assert_eq!(gossip.set("0", "y"), Ok(()));
+    // Only gossip that runs finds a member that comes later.
+    let later = Node::start(&ca);
+    introduce(&[&nodes[0], &later], &[]);
+    let _gossip = start(&later, 1);
+    until_live(&gossips[0], &ids([&nodes[0], &later])).await;
 }
