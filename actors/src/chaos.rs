@@ -18,7 +18,7 @@ const DELAY_LIMIT: Duration = Duration::from_secs(60);
 const FILE_LIMIT: usize = 4 << 10;
 
 /// Between two looks at how far off the clock is to be: soon for who watches, and cheap.
-const CLOCK_PERIOD: Duration = Duration::from_millis(500);
+const CLOCK_PERIOD: Duration = Duration::from_secs(1);
 
 /// What is asked for.
 #[derive(Debug, Default, Deserialize)]

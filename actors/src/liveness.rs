@@ -37,6 +37,9 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// How often it is looked whose word has grown old.
 const PERIOD: Duration = Duration::from_millis(500);
 
+/// The same while all live, and gossip says so: where it says otherwise, it tells at once.
+const PERIOD_AT_REST: Duration = Duration::from_secs(1);
+
 /// A living member answers within so long; together with gossip's two seconds a death is known of in less than four.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
@@ -81,12 +84,13 @@ pub(crate) async fn follow(
     let (answered, asked, asking) = Default::default();
     let (members, repeated) = (context.peers.changes(), None);
     let mut witness = Witness { context, heard, words, members, repeated, answered, asked, asking };
-    let mut tick = pin!(clock::tick(PERIOD));
+    let mut tick = pin!(sleep(PERIOD));
     let (mut rumour, mut is_due) = (BTreeSet::new(), true);
     loop {
         if is_due {
             rumour = rumours.borrow_and_update().clone();
             witness.look(&rumour);
+            tick.set(clock::tick(witness.period(&rumour)));
         }
         is_due = tokio::select! {
             changed = rumours.changed() => match changed {
@@ -98,10 +102,7 @@ pub(crate) async fn follow(
                 // A look goes over all members: one after each of many answers would be too much.
                 witness.asking.is_empty()
             }
-            () = &mut tick => {
-                tick.set(clock::tick(PERIOD));
-                true
-            }
+            () = &mut tick => true,
         };
     }
 }
@@ -121,6 +122,11 @@ struct Witness {
 }
 
 impl Witness {
+    fn period(&self, rumour: &BTreeSet<NodeId>) -> Duration {
+        let all_live = rumour.len() == self.context.peers.load().count();
+        if all_live && *self.context.liveness.live().borrow() == *rumour { PERIOD_AT_REST } else { PERIOD }
+    }
+
     fn look(&mut self, rumour: &BTreeSet<NodeId>) {
         let (peers, own) = (self.context.peers.load(), self.context.id());
         if peers.get(own).is_none_or(|peer| peer.role != Role::Voter) {

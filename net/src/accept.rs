@@ -16,7 +16,7 @@ use crate::{
     admit::{self, Admission},
     callers::{allowed, opens},
     limit::PerKey,
-    pulse::Openers,
+    pulse::{Openers, stands_for},
     tls::{self, Credentials},
     transport::{CONNECTION_WINDOW, STREAMS, STREAMS_FIRST},
 };
@@ -108,9 +108,10 @@ impl Acceptor {
         let caller = self.table.load().caller(&heard.from);
         if let Caller::Member(node, _) = caller
             && opens(heard.protocol, caller)
-            && let Some(handler) = self.handlers.load().get(&heard.protocol)
         {
-            handler.pulse(node, heard.word);
+            let handlers = self.handlers.load();
+            let hearers = [Some(heard.protocol), stands_for(heard.protocol)].into_iter().flatten();
+            hearers.filter_map(|protocol| handlers.get(&protocol)).for_each(|handler| handler.pulse(node, heard.word));
         }
     }
 

@@ -5,6 +5,7 @@
 use std::{
     future::Future,
     io,
+    ops::Range,
     pin::Pin,
     sync::{
         Arc,
@@ -24,6 +25,10 @@ use tokio::{
 /// A timer that is put off by more than this is that of a connection which comes to rest.
 const FAR: Duration = Duration::from_millis(500);
 
+/// Timers that far ahead keep a connection alive. They end with the process' next second, when it wakes anyway.
+const KEEPS_ALIVE: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(3);
+const SECOND: Duration = Duration::from_secs(1);
+
 /// States of an [`Alarm`].
 const WAITING: u8 = 0;
 const RUNNING: u8 = 1;
@@ -36,7 +41,7 @@ pub(crate) struct Driver(pub(crate) Handle);
 impl Runtime for Driver {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
         let _there = self.0.enter();
-        Box::pin(Timer(Box::pin(sleep_until(at.into()))))
+        Box::pin(Timer(Box::pin(sleep_until(end(at)))))
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
@@ -107,11 +112,18 @@ impl Future for Task {
 #[derive(Debug)]
 struct Timer(Pin<Box<Sleep>>);
 
+/// When a timer ends that is to end then.
+fn end(at: Instant) -> tokio::time::Instant {
+    let keeps_alive = KEEPS_ALIVE.contains(&at.saturating_duration_since(Instant::now()));
+    if keeps_alive { clock::on_grid(at.into(), SECOND) } else { at.into() }
+}
+
 impl AsyncTimer for Timer {
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
-        match at > self.0.deadline().into_std() + FAR {
-            true => self.0.set(sleep_until(at.into())),
-            false => self.0.as_mut().reset(at.into()),
+        let at = end(at);
+        match at > self.0.deadline() + FAR {
+            true => self.0.set(sleep_until(at)),
+            false => self.0.as_mut().reset(at),
         }
     }
 

@@ -243,7 +243,11 @@ impl Runner {
         let peers = self.peers.load();
         let told = |id: &ChitchatId| node_at(id.gossip_advertise_addr).filter(|node| node.to_string() == *id.node_id);
         let is_believed = |node: &NodeId| peers.get(*node).is_some_and(|peer| !self.is_silent(&peers, peer));
-        let live: BTreeSet<_> = seen.keys().filter_map(told).filter(is_believed).chain([self.config.id]).collect();
+        // Gossip with those that pulse is so rare that chitchat may doubt them.
+        let stays = |node: &NodeId| self.takes_part() && self.inbound.heard.pulses(*node);
+        let staying: Vec<_> = self.live.borrow().iter().copied().filter(stays).collect();
+        let others = seen.keys().filter_map(told).chain(staying).filter(is_believed);
+        let live: BTreeSet<_> = others.chain([self.config.id]).collect();
         self.live.send_if_modified(|old| std::mem::replace(old, live) != *old);
     }
 

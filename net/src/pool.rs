@@ -17,7 +17,7 @@ use tokio::{
 use crate::{
     Channel, DialError, Method, NodeId, Peer, PeerTable, Protocol, Role,
     accept::code,
-    pulse::Sealer,
+    pulse::{Sealer, Spared},
     tls::{self, Credentials, Expect},
     transport,
 };
@@ -55,6 +55,7 @@ pub(crate) struct Pool {
     heir: Arc<Mutex<Option<NodeId>>>,
     /// Bytes of connections that have ended, both ways.
     ended: Arc<Mutex<Traffic>>,
+    spared: Spared,
 }
 
 /// Bytes on the wire by purpose.
@@ -67,8 +68,8 @@ impl Pool {
         table: Arc<PeerTable>,
         credentials: Arc<Credentials>,
     ) -> Self {
-        let (slots, dismissed, heir, ended) = Default::default();
-        Self { endpoint, socket, table, credentials, slots, dismissed, heir, ended }
+        let (slots, dismissed, heir, ended, spared) = Default::default();
+        Self { endpoint, socket, table, credentials, slots, dismissed, heir, ended, spared }
     }
 
     /// Bytes of the connections that this node opened, both ways: each connection is counted at one end.
@@ -103,6 +104,9 @@ impl Pool {
         let Some(Ok(Dialed { connection, pulses: Some(pulses) })) = slot.as_ref().and_then(Shared::peek) else {
             return false;
         };
+        if !self.spared.is_due(to, protocol, std::time::Instant::now()) {
+            return true;
+        }
         let contents = &pulses.seal(word);
         let (destination, src_ip) = (connection.remote_address(), connection.local_ip());
         let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip };

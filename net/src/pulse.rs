@@ -9,13 +9,14 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
 use quinn::Connection;
 
 use crate::{
-    KeyFingerprint, Protocol,
+    KeyFingerprint, NodeId, Protocol,
     cipher::{HEADER, Header, Key, Kind, OVERHEAD},
 };
 
@@ -24,6 +25,28 @@ const LABEL: &[u8] = b"EXPORTER-mesh-pulse-1";
 
 /// A word within what is around it.
 const LENGTH: usize = OVERHEAD + size_of::<u64>();
+
+/// A pulse that stands for another does so for so long: a leader's come oftener.
+const STANDS: Duration = Duration::from_millis(300);
+
+/// Whose pulses those of a protocol make needless: who shows that he leads shows that he lives.
+pub(crate) fn stands_for(protocol: Protocol) -> Option<Protocol> {
+    (protocol == Protocol::Raft).then_some(Protocol::Gossip)
+}
+
+/// Pulses that were sent, and stand for others.
+#[derive(Debug, Default)]
+pub(crate) struct Spared(Mutex<HashMap<(NodeId, Protocol), Instant>>);
+
+impl Spared {
+    /// Whether this one has to be sent, as it then is.
+    pub(crate) fn is_due(&self, to: NodeId, protocol: Protocol, now: Instant) -> bool {
+        let mut spared = self.0.lock();
+        spared.retain(|_, until| now < *until);
+        spared.extend(stands_for(protocol).map(|other| ((to, other), now + STANDS)));
+        !spared.contains_key(&(to, protocol))
+    }
+}
 
 /// The key of a connection, and the id by which the other end finds it.
 fn exported(connection: &Connection) -> Option<(u32, Key)> {
@@ -134,6 +157,23 @@ mod tests {
     use super::*;
 
     const SECRET: [u8; 28] = [3; 28];
+
+    #[test]
+    fn a_leaders_pulse_spares_that_of_gossip_for_a_moment() {
+        use Protocol::{Gossip, Raft};
+        let (spared, start) = (Spared::default(), Instant::now());
+        let rows = [
+            (0, 1, Gossip, true),
+            (0, 1, Raft, true),
+            (100, 1, Raft, true),
+            (399, 1, Gossip, false),
+            (399, 2, Gossip, true),
+            (400, 1, Gossip, true),
+        ];
+        for (at, to, protocol, expect) in rows {
+            assert_eq!(spared.is_due(NodeId(to), protocol, start + Duration::from_millis(at)), expect, "{at} {to}");
+        }
+    }
 
     fn opener(secret: u8) -> Arc<Opener> {
         let (key, newest) = (Key::new(&[secret; 28]).expect("a key"), AtomicU64::new(0));

@@ -8,11 +8,11 @@ use ring::hmac;
 
 use crate::{Identity, key::sha256};
 
-/// A peer that says nothing for so long is taken for gone; half of what a Kubernetes lease tolerates.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A peer that says nothing for so long is taken for gone. Of two ends the one with less counts.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Two fit the idle timeout; one that is lost is sent again. Two members have up to ten connections, of which most carry nothing for long.
-/// Longer than gossip rests, so that its connections need none.
+/// Up to the process' next second ([`crate::driver`]) that is three, so two fit the idle timeout; one that is lost is sent again. Two members have
+/// up to ten connections, of which most carry nothing for long.
 const KEEP_ALIVE: Duration = Duration::from_millis(2200);
 
 /// First guess, which times the retransmission of a lost handshake; the default is for the open internet.
@@ -57,7 +57,7 @@ fn config(peer_streams: u32, window: u32, keep_alive: Option<Duration>) -> Arc<T
     let mut config = TransportConfig::default();
     config
         .ack_frequency_config(Some(acknowledgements))
-        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("5 s fit QUIC's 62 bits of milliseconds")))
+        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("6 s fit QUIC's 62 bits of milliseconds")))
         .keep_alive_interval(keep_alive)
         .initial_rtt(INITIAL_RTT)
         .max_concurrent_bidi_streams(VarInt::from_u32(peer_streams))

@@ -13,7 +13,7 @@ use jiff::{SignedDuration, Timestamp};
 use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
 
-pub use tick::{lay_grid, tick, tick_after, until_tick};
+pub use tick::{lay_grid, on_grid, tick, tick_after, until_tick};
 
 /// How far the process's clock is ahead of the machine's, in milliseconds.
 static OFFSET_MILLIS: AtomicI64 = AtomicI64::new(0);

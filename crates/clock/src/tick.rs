@@ -33,6 +33,12 @@ pub fn tick_after(moment: Instant, period: Duration) -> Instant {
     multiple_after(ORIGIN.get().copied(), moment, period)
 }
 
+/// A moment put off to the next multiple of a period; as it is without a grid.
+#[must_use]
+pub fn on_grid(moment: Instant, period: Duration) -> Instant {
+    ORIGIN.get().map_or(moment, |origin| multiple_after(Some(*origin), moment, period))
+}
+
 fn multiple_after(origin: Option<Instant>, moment: Instant, period: Duration) -> Instant {
     let since = origin.map_or(Duration::ZERO, |origin| moment.saturating_duration_since(origin));
     moment + period - Duration::from_nanos((since.as_nanos() % period.as_nanos().max(1)) as u64)

@@ -59,8 +59,8 @@ struct Clock {
     others: Vec<NodeId>,
     /// When this node started: of leaders from before no lease is left.
     since: Instant,
-    /// When it pulsed and called as a leader, to hear whether its pulses arrive.
-    called: Option<Instant>,
+    /// When it calls next as a leader, to hear whether its pulses arrive.
+    next_call: Option<Instant>,
     /// While it leads and they do.
     pacemaker: Option<Pacemaker>,
     /// It does not campaign again before.
@@ -76,7 +76,7 @@ impl Clock {
             term: 0,
             others: Vec::new(),
             since: Instant::now(),
-            called: None,
+            next_call: None,
             pacemaker: None,
             next: None,
             draw: draw(&inner.config),
@@ -98,20 +98,19 @@ impl Clock {
             self.pacemaker = None;
             return Ok(period);
         }
-        // It wakes a little earlier or later each time.
-        let is_due = self.called.is_none_or(|at| at.elapsed() + period / 2 >= CALL_PERIOD);
+        let is_due = self.next_call.is_none_or(|at| at <= Instant::now());
         let heard_until = inner.pulses.arrive_until(&self.others);
         if is_due && heard_until.is_none() {
             self.others.iter().for_each(|id| _ = inner.dial.pulse(*id, Protocol::Raft, term));
         }
         if is_due {
-            self.called = Some(Instant::now());
+            self.next_call = Some(clock::tick_after(Instant::now(), CALL_PERIOD));
         }
         if is_due || heard_until.is_none() {
             inner.raft.trigger().heartbeat().await?;
         }
         self.keep_pulsing(heard_until.is_some());
-        Ok(heard_until.map_or(period, |until| clock::until_tick(CALL_PERIOD / 2).min(until - Instant::now())))
+        Ok(heard_until.map_or(period, |until| until.min(self.next_call.unwrap_or(until)) - Instant::now()))
     }
 
     fn keep_pulsing(&mut self, arrive: bool) {
@@ -122,7 +121,7 @@ impl Clock {
 
     /// Campaigns where no leader is heard; tells after how long to look again.
     async fn attend(&mut self) -> Result<Duration, Ended> {
-        self.called = None;
+        self.next_call = None;
         let (inner, lease, rest) = (&self.inner, self.inner.config.lease(), self.inner.config.lease_at_rest());
         let left =
             |until: Instant| Some(until.saturating_duration_since(Instant::now())).filter(|left| !left.is_zero());

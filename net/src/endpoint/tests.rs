@@ -57,6 +57,18 @@ async fn signs_of_life_go_beside_a_connection_that_stands() {
 }
 
 #[tokio::test]
+async fn gossip_hears_a_leaders_signs_of_life() {
+    let nodes = voters(&authority(), 2);
+    let (tell, mut told) = mpsc::channel(2);
+    serve_all(&nodes[1]);
+    nodes[1].endpoint.serve(Protocol::Gossip, Arc::new(Ear(tell)));
+    let (from, to) = (&nodes[0], nodes[1].id());
+    soon(from.call(to, Protocol::Raft, 7)).await.unwrap();
+    assert!(from.endpoint.pulse(to, Protocol::Raft, 2));
+    assert_eq!(soon(told.recv()).await, Some((from.id(), 2)));
+}
+
+#[tokio::test]
 async fn a_node_can_call_itself() {
     let nodes = voters(&authority(), 1);
     serve_all(&nodes[0]);

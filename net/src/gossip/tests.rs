@@ -51,6 +51,18 @@ async fn three_nodes_converge_and_notice_a_crash() {
 }
 
 #[tokio::test]
+async fn who_pulses_stays_alive_although_gossip_is_rare() {
+    let nodes = voters(&authority(), 2);
+    let gossips: Vec<_> = nodes.iter().map(|node| start(node, 1)).collect();
+    until_live(&gossips[0], &ids(&nodes)).await;
+    let mut live = gossips[0].live();
+    live.mark_unchanged();
+    // Long enough for chitchat to doubt it, several times.
+    let doubted = tokio::time::timeout(PULSE_PERIOD * 6, live.changed()).await;
+    assert!(doubted.is_err(), "{:?}", live.borrow());
+}
+
+#[tokio::test]
 async fn only_members_are_believed() {
     let ca = authority();
     let nodes = voters(&ca, 3);

@@ -43,6 +43,9 @@ const LOOP_TIMEOUT: Duration = Duration::from_millis(50);
 /// Prefix of the addresses that stand for nodes: a unique local one (RFC 4193), routed nowhere.
 const PREFIX: u128 = 0xfd6d_6573_6800_0000 << 64;
 
+/// Rounds from one exchange to the next with a member whose signs of life come.
+const ROUNDS_NEAR: u32 = 10;
+
 /// Stands for a port, which chitchat's addresses have.
 const PORT: u16 = 1;
 
@@ -58,7 +61,7 @@ pub(super) fn node_at(address: SocketAddr) -> Option<NodeId> {
     (address_of(node) == address).then_some(node)
 }
 
-/// Whether a member counts as alive and shows it by itself. With such a one every second round is enough.
+/// Whether a member counts as alive and shows it by itself. With such a one an exchange in [`ROUNDS_NEAR`] is enough.
 type IsNear = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
 /// Carries chitchat's messages over [`Dial`]; opened once.
@@ -99,8 +102,8 @@ impl Transport for Messages {
             outbound: Outbound::new(self.dial.clone()),
             inbox,
             begun: Begun { interval: self.interval, by: HashMap::new() },
-            called: Begun { interval: self.interval * 3 / 2, by: HashMap::new() },
-            caller: Begun { interval: self.interval * 5 / 2, by: HashMap::new() },
+            called: Begun { interval: self.interval * ROUNDS_NEAR - self.interval / 2, by: HashMap::new() },
+            caller: Begun { interval: self.interval * ROUNDS_NEAR + self.interval / 2, by: HashMap::new() },
             is_near: self.is_near.clone(),
             codec,
             tap,
@@ -116,7 +119,7 @@ struct MemberSocket {
     outbound: Outbound,
     inbox: mpsc::Receiver<(NodeId, Bytes)>,
     begun: Begun,
-    /// With whom this node began one in the last round, and who did in the last two.
+    /// With whom this node began one within [`ROUNDS_NEAR`], and who did: that one has the next turn, too.
     called: Begun,
     caller: Begun,
     is_near: IsNear,
