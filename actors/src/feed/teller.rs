@@ -44,8 +44,12 @@ impl Teller {
     /// Follows this node's state, for as long as it has a leader.
     pub(crate) async fn follow(self, context: Arc<Context>) {
         let mut leadership = context.raft.leadership();
-        while leadership.wait_for(|now| now.leader.is_some()).await.is_ok() {
-            // However it ended, what was missed counts as news with the next.
+        loop {
+            // What was missed counts as news, also while no leader is to be had.
+            context.view().await.iter().for_each(|view| self.note(view.revision()));
+            if leadership.wait_for(|now| now.leader.is_some()).await.is_err() {
+                return;
+            }
             let _ = self.watch(&context).await;
             sleep(REWATCH_PAUSE).await;
         }
