@@ -150,6 +150,7 @@ fn membership(context: &Context, feed: &Feed) -> Option<Membership> {
         nodes: feed.members.len(),
         domain: cluster.domain.clone(),
         dns: dns_addresses(cluster).into_iter().filter(|address| is_spoken(*address)).collect(),
+        ranges: [&cluster.pod_ranges[..], &cluster.service_ranges, &feed.more_service_ranges].concat(),
         kubelet_config: feed.kubelet_config.clone(),
         tokens_since: feed.tokens_since(),
     })

@@ -32,7 +32,7 @@ use ipam::Ipam;
 pub use addresses::overlay_address;
 pub use ipam::FILE as ADDRESSES;
 pub(crate) use link::let_speak_ipv6;
-pub use link::{HOST_LINK_PREFIX, admit_loopback, is_spoken};
+pub use link::{Congestion, HOST_LINK_PREFIX, admit_loopback, is_spoken};
 pub use size::packet_size;
 
 /// Pods attached or detached at once; the kernel does most of it one by one.
@@ -102,6 +102,7 @@ pub struct PodNetwork(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
+    congestion: Mutex<Congestion>,
     /// Largest packet of a pod, in bytes.
     mtu: u32,
     /// `<stateDir>/netns`.
@@ -132,7 +133,13 @@ impl PodNetwork {
         ipam.set_pods(found);
         let turns = std::array::from_fn(|_| Arc::default());
         let changes = watch::Sender::default();
-        Ok(Self(Arc::new(Shared { mtu: config.mtu, directory, node, ipam: Mutex::new(ipam), changes, turns })))
+        let (congestion, ipam) = (Mutex::default(), Mutex::new(ipam));
+        Ok(Self(Arc::new(Shared { congestion, mtu: config.mtu, directory, node, ipam, changes, turns })))
+    }
+
+    /// For pods that are attached from now on.
+    pub fn set_congestion(&self, congestion: Congestion) {
+        *self.0.congestion.lock() = congestion;
     }
 
     /// Attaches a pod. Done before, it is made whole where something is missing, and keeps its addresses.
@@ -225,7 +232,8 @@ impl Shared {
             addresses
         };
         self.changes.send_modify(|count| *count += 1);
-        let pod = link::Pod { uid, path: &path, namespace, addresses: &addresses, mtu: self.mtu };
+        let congestion = &self.congestion.lock().clone();
+        let pod = link::Pod { uid, path: &path, namespace, addresses: &addresses, mtu: self.mtu, congestion };
         match link::attach(&pod, &self.node) {
             Ok(()) => Ok(self.attachment(uid, &addresses)),
             Err(error) => Err(PodNetworkError::io(format!("attach pod {uid}"))(error)),

@@ -45,6 +45,8 @@ pub struct Membership {
     pub domain: String,
     /// Where pods ask for names.
     pub dns: Vec<IpAddr>,
+    /// Of all pods and Services.
+    pub ranges: Vec<ipnet::IpNet>,
     /// What is set for all kubelets, as written; see [`kubelet::config`].
     pub kubelet_config: Option<String>,
     /// ServiceAccount tokens from before this second (Unix time) are to be renewed: another key signs them now.

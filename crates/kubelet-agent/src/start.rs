@@ -10,7 +10,7 @@ use api::kinds::{node::NODE, pod::POD, service::SERVICE};
 use ipnet::IpNet;
 use kubelet::observed::NodeFacts;
 use kubelet::{Config, config, root::Root};
-use net::pod::{PodNetwork, PodNetworkConfig, packet_size};
+use net::pod::{Congestion, PodNetwork, PodNetworkConfig, packet_size};
 use net::seal::SealKey;
 use node_api::{Api, Face, Informer};
 use parking_lot::{Mutex, RwLock};
@@ -241,6 +241,7 @@ async fn follow_membership(
                 Some((network, before)) if before == *ranges => Some((network, before)),
                 before => Some((open_network(&state_dir, &kubelet, before, ranges, &node).await, ranges.clone())),
             };
+            own.iter().for_each(|(network, _)| network.set_congestion(congestion(&kubelet)));
             node.refresh(());
         }
         if membership.changed().await.is_err() {
@@ -272,6 +273,11 @@ fn note_cluster(kubelet: &KubeletContext, cluster: &Membership) {
     }
 }
 
+fn congestion(kubelet: &KubeletContext) -> Congestion {
+    let within = kubelet.membership.borrow().as_ref().map(|known| known.ranges.clone()).unwrap_or_default();
+    Congestion { control: kubelet.facts().config.congestion.clone(), within }
+}
+
 /// Opens the network, or has the one that is open take up more ranges.
 async fn open_network(
     state_dir: &Path,
@@ -289,6 +295,7 @@ async fn open_network(
         };
         let why = match opened {
             Ok(Ok(network)) => {
+                network.set_congestion(congestion(kubelet));
                 *kubelet.network_error.write() = None;
                 kubelet.network.send_replace(Some(Arc::new(network.clone()) as Arc<dyn Network>));
                 return network;

@@ -51,6 +51,8 @@ pub struct Config {
     pub system_logs: bool,
     /// `enableSystemLogQuery`: it looks into the journal of the machine's services, too.
     pub system_log_query: bool,
+    /// `podCongestionControl`: of pods' TCP within the cluster; none leaves it to each machine. Upstream has no such field.
+    pub congestion: Option<String>,
 }
 
 /// What a node keeps of its past.
@@ -71,6 +73,12 @@ const LEASE_SECONDS_MAX: u64 = 86_400;
 /// Upstream's; nobody may set a longer one.
 const CRASH_WAIT: Duration = Duration::from_secs(300);
 
+/// It takes no lost packet for a full network.
+const CONGESTION: &str = "bbr";
+
+/// Longest name that the kernel takes for one.
+const CONGESTION_NAME_MAX: usize = 15;
+
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Text takes a tenth of its size.
@@ -87,6 +95,17 @@ impl Kept {
         read_duration(fields, age, &mut self.age, wrong);
         read_size(fields, size, &mut self.bytes, wrong);
         self
+    }
+}
+
+fn read_congestion(fields: &Value, to: &mut Option<String>, wrong: &mut Vec<String>) {
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    match &fields["podCongestionControl"] {
+        Value::Null => {}
+        Value::String(name) if name.len() <= CONGESTION_NAME_MAX && name.bytes().all(fits) => {
+            *to = Some(name.clone()).filter(|name| !name.is_empty());
+        }
+        given => wrong.push(format!(r#"podCongestionControl: {given} is neither a name as `cubic` nor """#)),
     }
 }
 
@@ -199,6 +218,7 @@ impl Default for Config {
             shutdown: Periods::default(),
             system_logs: true,
             system_log_query: false,
+            congestion: Some(CONGESTION.to_owned()),
         }
     }
 }
@@ -275,6 +295,7 @@ impl Config {
         config.logs = LOGS.read(&fields, ["keptLogsAge", "keptLogsSize"], &mut wrong);
         config.history = HISTORY.read(&fields, ["historyAge", "historySize"], &mut wrong);
         config.events = EVENTS.read(&fields, ["keptEventsAge", "keptEventsSize"], &mut wrong);
+        read_congestion(&fields, &mut config.congestion, &mut wrong);
         (config, wrong)
     }
 }
@@ -282,6 +303,21 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pods_have_bbr_unless_another_control_or_none_is_named() {
+        let rows = [
+            ("null", Some("bbr"), 0),
+            ("cubic", Some("cubic"), 0),
+            ("''", None, 0),
+            ("a/b", Some("bbr"), 1),
+            ("5", Some("bbr"), 1),
+        ];
+        for (given, expect, faults) in rows {
+            let (config, wrong) = Config::read(&format!("podCongestionControl: {given}"));
+            assert_eq!((config.congestion.as_deref(), wrong.len()), (expect, faults), "{given}");
+        }
+    }
 
     fn check(text: &str, seccomp_default: bool, sysctls: &[&str], wrong: &[&str]) {
         let allowed_unsafe_sysctls = sysctls.iter().map(|one| (*one).to_owned()).collect();

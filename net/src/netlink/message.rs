@@ -12,7 +12,8 @@ use netlink_packet_route::{
     link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage},
     neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState},
     route::{
-        RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
+        RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
+        RouteType,
     },
 };
 
@@ -111,7 +112,7 @@ pub(crate) enum Target {
 }
 
 /// A route of the main table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Route {
     /// For which packets.
     pub(crate) to: IpNet,
@@ -121,12 +122,14 @@ pub(crate) struct Route {
     pub(crate) source: Option<IpAddr>,
     /// Of several routes to the same the lowest is taken; 0 leaves it to the kernel.
     pub(crate) metric: u32,
+    /// The kernel's name of the congestion control that TCP has on this way.
+    pub(crate) congestion: Option<String>,
 }
 
 impl Route {
     /// A route that leads nowhere yet.
     pub(crate) fn new(to: IpNet) -> Self {
-        Self { to, target: Target::Unreachable, source: None, metric: 0 }
+        Self { to, target: Target::Unreachable, source: None, metric: 0, congestion: None }
     }
 
     pub(super) fn message(&self) -> RouteMessage {
@@ -151,6 +154,8 @@ impl Route {
             attributes.push(RouteAttribute::Priority(self.metric));
         }
         attributes.extend(self.source.map(|source| RouteAttribute::PrefSource(route_address(source))));
+        let metrics = |name| RouteAttribute::Metrics(vec![RouteMetric::CcAlgo(name)]);
+        attributes.extend(self.congestion.clone().map(metrics));
         message
     }
 }

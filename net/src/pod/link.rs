@@ -32,6 +32,15 @@ const HOST_MAC: Mac = [0xee; 6];
 const GATEWAY_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 1, 1));
 const GATEWAY_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1));
 
+/// How pods' TCP reckons with loss on its way to pods and Services. Why so: ADR 086.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Congestion {
+    /// The kernel's name of a congestion control; without one it is the machine's.
+    pub control: Option<String>,
+    /// The cluster's ranges.
+    pub within: Vec<IpNet>,
+}
+
 /// What is to be attached.
 pub(super) struct Pod<'a> {
     pub(super) uid: &'a str,
@@ -41,6 +50,7 @@ pub(super) struct Pod<'a> {
     pub(super) namespace: Option<&'a Path>,
     pub(super) addresses: &'a [IpAddr],
     pub(super) mtu: u32,
+    pub(super) congestion: &'a Congestion,
 }
 
 /// Attaches a pod, or makes it whole. The calling thread changes its namespace.
@@ -90,8 +100,22 @@ fn attach_inside(pod: &Pod<'_>, netlink: &mut Netlink) -> io::Result<()> {
         netlink.add_address(link, *address)?;
         netlink.set_neighbour(link, gateway, HOST_MAC)?;
         netlink.set_route(&Route { target: Target::Gateway(link, gateway), ..Route::new(all) })?;
+        if let Err(error) = pod.congestion.route(netlink, link, gateway) {
+            debug!(%error, "the pod has the machine's congestion control");
+        }
     }
     Ok(())
+}
+
+impl Congestion {
+    /// By routes: a namespace's own setting takes only what the machine allows to everybody, and would count outside of the cluster, too.
+    fn route(&self, netlink: &mut Netlink, link: u32, gateway: IpAddr) -> io::Result<()> {
+        let is_due = |range: &&IpNet| self.control.is_some() && range.addr().is_ipv4() == gateway.is_ipv4();
+        self.within.iter().filter(is_due).try_for_each(|range| {
+            let (target, congestion) = (Target::Gateway(link, gateway), self.control.clone());
+            netlink.set_route(&Route { target, congestion, ..Route::new(*range) })
+        })
+    }
 }
 
 /// The node's side: a route to each address, and none from any other.

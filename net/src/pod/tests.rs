@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    net::{TcpListener, TcpStream},
     time::{Duration, Instant},
 };
 
@@ -76,6 +77,32 @@ fn pods_reach_each_other_their_node_and_themselves() {
         node.machine.add_address("lo", address);
         assert_eq!(a.stream(&node.machine, address, 1000).unwrap(), *own);
         assert_eq!(node.machine.stream(&a, *own, 1000).unwrap(), address);
+    }
+}
+
+/// The congestion control of both ends of a connection.
+fn controls(from: &Machine, to: &Machine, address: IpAddr) -> [String; 2] {
+    let listener = to.run(|| TcpListener::bind((address, 0)).unwrap());
+    let client = from.run(|| TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+    [client, listener.accept().unwrap().0].map(|stream| {
+        let name = socket2::SockRef::from(&stream).tcp_congestion().unwrap();
+        String::from_utf8(name).unwrap().trim_end_matches('\0').to_owned()
+    })
+}
+
+#[test]
+fn tcp_has_the_clusters_congestion_control_within_it_alone() {
+    let Some(node) = Node::start(&["10.42.1.0/24", "fd42:1::/64"]) else { return };
+    let within: Vec<IpNet> = ["10.42.0.0/16", "fd42::/16"].map(|range| range.parse().unwrap()).into();
+    let own = fs::read_to_string("/proc/sys/net/ipv4/tcp_congestion_control").unwrap().trim().to_owned();
+    let outside = parse("192.0.2.1");
+    node.machine.add_address("lo", outside);
+    // Every kernel has reno, and hardly one uses it.
+    for (row, (control, expect)) in [(Some("reno"), "reno"), (Some("unknown"), &own), (None, &own)].iter().enumerate() {
+        node.network.set_congestion(Congestion { control: control.map(str::to_owned), within: within.clone() });
+        let ((a, _), (b, addresses)) = (node.pod(&format!("a{row}")), node.pod(&format!("b{row}")));
+        addresses.iter().for_each(|address| assert_eq!(controls(&a, &b, *address), [*expect; 2], "{control:?}"));
+        assert_eq!(controls(&a, &node.machine, outside)[0], own);
     }
 }
 

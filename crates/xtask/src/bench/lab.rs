@@ -52,7 +52,7 @@ pub(crate) struct Lab {
     node: Option<Node>,
     sandbox: Option<Sandbox>,
     /// What the ways between two nodes carry, once it was measured: in the order of `traffic::Way`.
-    pub(crate) traffic: Option<[Measured; 3]>,
+    pub(crate) traffic: Option<[Measured; 4]>,
 }
 
 impl Lab {

@@ -77,6 +77,7 @@ pub(crate) const ROWS: &[Row] = &[
     own("net-pods", "pod to pod on another node, TCP", TRAFFIC, |lab| traffic::on(lab, Way::Pods)),
     own("net-wireguard", "the same by wireguard-go, node to node", TRAFFIC, |lab| traffic::on(lab, Way::WireGuard)),
     own("net-veth", "the same by plain veth and bridge", TRAFFIC, |lab| traffic::on(lab, Way::Veth)),
+    own("net-lossy", "pod to pod at 1 % loss", TRAFFIC, |lab| traffic::on(lab, Way::Lossy)),
     own("fleet-join", "workers join, 200 at once", FLEET, |lab| fleet::stage(lab, Stage::Join)),
     own("fleet-deploy", "Deployments and Services, to ready", FLEET, |lab| fleet::stage(lab, Stage::Deploy)),
     own("fleet-rest", "a minute of rest", FLEET, |lab| fleet::stage(lab, Stage::Rest)),

@@ -64,6 +64,11 @@ impl Sandbox {
         said(Command::new(&self.mesh).arg("dev").args(arguments).args(["--name", self.name]))
     }
 
+    /// The same for `mesh chaos`.
+    pub(crate) fn chaos(&self, arguments: &[&str]) -> Result<String> {
+        said(Command::new(&self.mesh).arg("chaos").args(arguments).args(["--name", self.name]))
+    }
+
     /// The administrator's kubeconfig, which names the first node.
     ///
     /// # Errors

@@ -18,6 +18,7 @@ use super::{
     row::Measured,
     said,
     sample::{Sample, cpu_microseconds},
+    sandbox::Sandbox,
     wireguard::WireGuard,
 };
 use crate::system::{self, Need};
@@ -46,6 +47,8 @@ pub(crate) enum Way {
     WireGuard,
     /// From node to node.
     Veth,
+    /// As the first, where packets are lost.
+    Lossy,
 }
 
 /// Where it begins and ends, and whose processor time belongs to it.
@@ -72,7 +75,7 @@ pub(crate) fn on(lab: &mut Lab, way: Way) -> Result<Measured> {
     Ok(measured[way as usize].clone())
 }
 
-fn in_turns(lab: &mut Lab) -> Result<[Measured; 3]> {
+fn in_turns(lab: &mut Lab) -> Result<[Measured; 4]> {
     system::install(NEEDED)?;
     let (pods, seconds) = (pods(lab)?, lab.seconds);
     let sandbox = lab.sandbox()?;
@@ -85,11 +88,22 @@ fn in_turns(lab: &mut Lab) -> Result<[Measured; 3]> {
     let mut turns: [Vec<Turn>; 3] = Default::default();
     for _ in 0..TURNS {
         for (way, turns) in ways.iter().zip(&mut turns) {
-            turns.push(measure(way, seconds)?);
+            turns.push(measure(way, seconds, &[])?);
         }
     }
     let [pods, through, plain] = turns.map(sum_up);
-    Ok([pods, through, plain.clone()].map(|measured| beside(&plain, measured)))
+    let lossy = lossy(sandbox, &ways[0], seconds)?;
+    Ok([pods, through, plain.clone(), lossy].map(|measured| beside(&plain, measured)))
+}
+
+/// From pod to pod where one in a hundred of the nodes' packets is lost; beside it with the congestion control that most machines have.
+fn lossy(sandbox: &Sandbox, pods: &Ends, seconds: u32) -> Result<Measured> {
+    sandbox.chaos(&["loss", "node-2", "--percent", "1"])?;
+    let turn = |_| Ok((measure(pods, seconds, &[])?, measure(pods, seconds, &["-C", "cubic"])?));
+    let turns: Result<(Vec<_>, Vec<_>)> = (0..TURNS).map(turn).collect();
+    sandbox.chaos(&["heal"])?;
+    let (ours, cubic) = turns?;
+    Ok(Measured { note: format!("with cubic {:.2}", sum_up(cubic).value), ..sum_up(ours) })
 }
 
 fn middle(turns: &[Turn], of: impl Fn(&Turn) -> f64) -> f64 {
@@ -126,14 +140,14 @@ fn pods(lab: &mut Lab) -> Result<Ends> {
 }
 
 /// One TCP connection. Processor time is that of both ends and of the processes between them.
-fn measure(way: &Ends, seconds: u32) -> Result<Turn> {
+fn measure(way: &Ends, seconds: u32, options: &[&str]) -> Result<Turn> {
     let Ends { namespaces, address, between } = way;
     let server = Server::start(&namespaces[1])?;
     let before = cpu_microseconds(between)?;
     let seconds_text = seconds.to_string();
     let mut ping = inside(&namespaces[0]);
     let ping = ping.args(["ping", "-i", PING_PERIOD, "-w", &seconds_text, address]).stdout(Stdio::piped()).spawn()?;
-    let told = said(inside(&namespaces[0]).args(["iperf3", "-c", address, "-t", &seconds_text, "-J"]))?;
+    let told = said(inside(&namespaces[0]).args(["iperf3", "-c", address, "-t", &seconds_text, "-J"]).args(options))?;
     let between = (cpu_microseconds(between)? - before) as f64 / 1e6;
     let pings = times(&String::from_utf8_lossy(&ping.wait_with_output()?.stdout));
     drop(server);
