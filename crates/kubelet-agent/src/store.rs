@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use api::meta;
 use net::seal::SealKey;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
 use tracing::warn;
 
 use super::{Uid, history};
@@ -37,34 +38,70 @@ pub struct PodStore {
 }
 
 /// What is remembered.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Debug, Default, PartialEq)]
 struct Known {
-    pods: BTreeMap<Uid, Arc<Value>>,
+    pods: BTreeMap<Uid, Arc<Kept>>,
     /// By kind, namespace and name.
-    objects: BTreeMap<(String, String, String), Arc<Value>>,
+    objects: BTreeMap<(String, String, String), Arc<Kept>>,
+}
+
+/// An object, encoded once however often it is written.
+#[derive(Debug)]
+struct Kept {
+    value: Arc<Value>,
+    json: OnceLock<Box<RawValue>>,
+}
+
+impl Kept {
+    fn of(value: Arc<Value>, before: Option<&Arc<Self>>) -> Arc<Self> {
+        let same = before.filter(|before| before.value == value).cloned();
+        same.unwrap_or_else(|| Arc::new(Self { value, json: OnceLock::new() }))
+    }
+
+    fn json(self: &Arc<Self>) -> &RawValue {
+        self.json.get_or_init(|| to_raw_value(&self.value).expect("a Value is always JSON"))
+    }
+}
+
+impl PartialEq for Kept {
+    fn eq(&self, other: &Self) -> bool {
+        self.value == other.value
+    }
 }
 
 /// What is sealed; fields are only added.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Sealed {
+struct Sealed<T> {
     version: u32,
-    pods: Vec<Arc<Value>>,
-    #[serde(default)]
-    objects: Vec<Arc<Value>>,
+    pods: Vec<T>,
+    #[serde(default = "Vec::new")]
+    objects: Vec<T>,
 }
 
 impl Known {
-    fn of(pods: Vec<Arc<Value>>, objects: Vec<Arc<Value>>) -> Self {
+    /// These; what has not changed is shared.
+    fn then(&self, pods: Vec<Arc<Value>>, objects: Vec<Arc<Value>>) -> Self {
         let key = |object: &Value| {
             let [kind, namespace, name] = [meta::kind(object), meta::namespace(object), meta::name(object)];
             (kind.to_owned(), namespace.to_owned(), name.to_owned())
         };
-        Self {
-            pods: pods.into_iter().map(|pod| (meta::uid(&pod).to_owned(), pod)).collect(),
-            objects: objects.into_iter().map(|object| (key(&object), object)).collect(),
-        }
+        let uid = |pod: &Value| meta::uid(pod).to_owned();
+        Self { pods: keep(pods, uid, &self.pods), objects: keep(objects, key, &self.objects) }
     }
+}
+
+fn keep<K: Ord>(
+    all: Vec<Arc<Value>>,
+    key: impl Fn(&Value) -> K,
+    before: &BTreeMap<K, Arc<Kept>>,
+) -> BTreeMap<K, Arc<Kept>> {
+    let kept = |value: Arc<Value>| {
+        let key = key(&value);
+        let kept = Kept::of(value, before.get(&key));
+        (key, kept)
+    };
+    all.into_iter().map(kept).collect()
 }
 
 impl std::fmt::Debug for PodStore {
@@ -90,20 +127,20 @@ impl PodStore {
 
     /// A pod by its uid.
     pub fn get(&self, uid: &str) -> Option<Arc<Value>> {
-        self.known.read().as_ref()?.pods.get(uid).cloned()
+        self.known.read().as_ref()?.pods.get(uid).map(|pod| pod.value.clone())
     }
 
     /// What a pod refers to, as last known.
     pub fn object(&self, kind: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let key = (kind.to_owned(), namespace.to_owned(), name.to_owned());
-        self.known.read().as_ref()?.objects.get(&key).cloned()
+        self.known.read().as_ref()?.objects.get(&key).map(|object| object.value.clone())
     }
 
     /// All objects of a kind, as last known.
     pub fn objects(&self, kind: &str) -> Vec<Arc<Value>> {
         let known = self.known.read();
         let objects = known.iter().flat_map(|known| &known.objects);
-        objects.filter(|((of, ..), _)| of == kind).map(|(_, object)| object.clone()).collect()
+        objects.filter(|((of, ..), _)| of == kind).map(|(_, object)| object.value.clone()).collect()
     }
 
     /// All uids.
@@ -116,11 +153,12 @@ impl PodStore {
     /// # Errors
     /// What the disk says.
     pub fn save(&self, pods: Vec<Arc<Value>>, objects: Vec<Arc<Value>>) -> io::Result<()> {
-        let known = Known::of(pods, objects);
+        let known = self.known.read().as_ref().unwrap_or(&Known::default()).then(pods, objects);
         if self.known.read().as_ref() == Some(&known) {
             return Ok(());
         }
-        let (pods, objects) = (known.pods.values().cloned().collect(), known.objects.values().cloned().collect());
+        let (pods, objects) =
+            (known.pods.values().map(Kept::json).collect(), known.objects.values().map(Kept::json).collect());
         let bytes = serde_json::to_vec(&Sealed { version: VERSION, pods, objects }).map_err(io::Error::other)?;
         let sealed = self.key.seal(CONTEXT, &bytes, &mut rand::rng());
         if let Some(folder) = self.path.parent() {
@@ -140,9 +178,9 @@ fn read(path: &Path, key: &SealKey) -> io::Result<Option<Known>> {
         Ok(_) => {}
     }
     let opened = key.open(CONTEXT, &fs::read(path)?).map_err(io::Error::other)?;
-    let sealed: Sealed = serde_json::from_slice(&opened).map_err(io::Error::other)?;
+    let sealed: Sealed<Arc<Value>> = serde_json::from_slice(&opened).map_err(io::Error::other)?;
     match sealed.version {
-        VERSION => Ok(Some(Known::of(sealed.pods, sealed.objects))),
+        VERSION => Ok(Some(Known::default().then(sealed.pods, sealed.objects))),
         other => Err(io::Error::other(format!("format {other} is unknown to this release"))),
     }
 }
@@ -169,5 +207,8 @@ mod tests {
         assert_eq!(open(1).object("Secret", "d", "s").unwrap()["data"]["a"], "psst");
         assert_eq!((open(1).objects("Secret").len(), open(1).objects("Service").len()), (1, 0));
         assert!(!open(2).is_loaded());
+        let renamed = json!({ "metadata": { "uid": "u", "name": "q" } });
+        store.save(vec![Arc::new(renamed)], store.objects("Secret")).unwrap();
+        assert_eq!((&open(1).get("u").unwrap()["metadata"]["name"], open(1).objects("Secret").len()), (&json!("q"), 1));
     }
 }
