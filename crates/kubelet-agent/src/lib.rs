@@ -183,17 +183,14 @@ impl Kubelet {
     }
 
     /// The other pods that run here, as they take room.
-    fn others(&self, pod: &Pod) -> Vec<Pod> {
+    fn others(&self, pod: &Pod) -> Vec<Arc<Pod>> {
         let others = self.kubelet.pods.list();
         let others = others.iter().filter(|other| {
             meta::uid(other) != pod.metadata.uid && !["Succeeded", "Failed"].contains(&text(other, "/status/phase"))
         });
         let seen =
             others.filter(|other| self.workers.lock().get(meta::uid(other)).is_some_and(|worker| worker.is_seen()));
-        let read = seen.filter_map(|other| self.kubelet.pods.read(other).ok());
-        let mut others: Vec<Pod> = read.map(|other| Pod::clone(&other)).collect();
-        others.iter_mut().for_each(resize::as_given);
-        others
+        seen.filter_map(|other| self.kubelet.pods.read(other).ok()).map(resize::as_given).collect()
     }
 
     async fn observe(&self, worker: &Arc<PodWorker>, pod: Option<(&Pod, &References)>) -> Observed {

@@ -4,9 +4,10 @@
 //! What a pod has is remembered. A resize is taken over as a whole once the node has room for it; until then plans see the pod as it
 //! is, and why.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use serde_json::Value;
+use api::kinds::read::items;
+use serde_json::{Map, Value};
 
 use crate::{
     history::History,
@@ -38,7 +39,7 @@ pub fn is_wanted(pod: &Pod, history: &History) -> bool {
 }
 
 /// Leaves in the spec what the pod gets: what it wants if the node has room beside the others, else what it has.
-pub fn consider(pod: &mut Pod, history: &History, others: &[Pod], node: &Value) -> Option<Pending> {
+pub fn consider(pod: &mut Pod, history: &History, others: &[Arc<Pod>], node: &Value) -> Option<Pending> {
     let pending = pending(pod, others, node)?;
     let mains = pod.spec.init_containers.iter_mut().chain(&mut pod.spec.containers);
     for container in mains {
@@ -52,7 +53,7 @@ pub fn consider(pod: &mut Pod, history: &History, others: &[Pod], node: &Value) 
     Some(pending)
 }
 
-fn pending(pod: &Pod, others: &[Pod], node: &Value) -> Option<Pending> {
+fn pending(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Option<Pending> {
     if let Some(Shortage { name, requested, capacity, .. }) = shortage(pod, &[], node) {
         let message = format!("Node didn't have enough capacity: {name}, requested: {requested}, capacity: {capacity}");
         return Some(Pending { reason: "Infeasible", message });
@@ -61,18 +62,26 @@ fn pending(pod: &Pod, others: &[Pod], node: &Value) -> Option<Pending> {
 }
 
 /// Another pod as it takes room: what it was given, not what it may only want.
-pub fn as_given(pod: &mut Pod) {
-    for (list, status) in
-        [(&mut pod.spec.containers, "/containerStatuses"), (&mut pod.spec.init_containers, "/initContainerStatuses")]
-    {
-        for container in list {
-            let told = api::kinds::read::items(&pod.status, status).iter().find(|one| one["name"] == container.name);
-            let given = told.and_then(|one| one.get("allocatedResources")?.as_object());
-            if let Some(given) = given {
-                container.resources.requests = given.clone().into_iter().collect();
-            }
+#[must_use]
+pub fn as_given(mut pod: Arc<Pod>) -> Arc<Pod> {
+    let given = |container: &Container| given(&pod.status, &container.name);
+    // Nearly all have what they want, and are not copied.
+    if containers(&pod).all(|one| given(one).is_none_or(|given| given.iter().eq(&one.resources.requests))) {
+        return pod;
+    }
+    let Pod { spec, status, .. } = Arc::make_mut(&mut pod);
+    for container in spec.containers.iter_mut().chain(&mut spec.init_containers) {
+        if let Some(given) = self::given(status, &container.name) {
+            container.resources.requests = given.clone().into_iter().collect();
         }
     }
+    pod
+}
+
+/// What a pod's status says that a container has.
+fn given<'a>(status: &'a Value, name: &str) -> Option<&'a Map<String, Value>> {
+    let mut all = ["/containerStatuses", "/initContainerStatuses"].into_iter().flat_map(|list| items(status, list));
+    all.find(|one| one["name"] == name)?.get("allocatedResources")?.as_object()
 }
 
 /// Notes what a pod gets.
@@ -129,7 +138,7 @@ mod tests {
         note(&pod("1"), &mut history);
         let mut resized = pod(wanted);
         assert!(is_wanted(&resized, &history) && !is_wanted(&pod("1000m"), &history));
-        let found = consider(&mut resized, &history, &[pod(other)], &node);
+        let found = consider(&mut resized, &history, &[pod(other).into()], &node);
         assert_eq!(found.as_ref().map(|one| (one.reason, one.message.as_str())), expect);
         assert_eq!(resized.spec.containers[0].resources.requests["cpu"], gets);
     }
@@ -148,7 +157,7 @@ mod tests {
         let status = json!({ "containerStatuses": [{ "name": "c", "allocatedResources": { "cpu": "1" } }] });
         let mut other = pod("3");
         other.status = status;
-        as_given(&mut other);
+        let other = as_given(other.into());
         assert_eq!(other.spec.containers[0].resources.requests["cpu"], "1");
     }
 }

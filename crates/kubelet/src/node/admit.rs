@@ -1,7 +1,7 @@
 //! Whether a pod that was bound to this node may run here: the last word, after the scheduler's. Main function: [`admit`].
 //! Reasons and messages are upstream's. Leaves out: topology, devices, and what only some schedulers know.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use api::{
     kinds::read,
@@ -51,7 +51,7 @@ pub fn reason(reason: &str) -> &'static str {
 ///
 /// # Errors
 /// Where it may not: `status.reason` and `status.message` of the failed Pod.
-pub fn admit(pod: &Pod, others: &[Pod], node: &Value) -> Result<(), Verdict> {
+pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Result<(), Verdict> {
     if let Some(verdict) = pressure(pod, node) {
         return Err(verdict);
     }
@@ -128,7 +128,7 @@ impl fmt::Display for Shortage {
 }
 
 /// The first resource that a node lacks for a pod beside others.
-pub(crate) fn shortage(pod: &Pod, others: &[Pod], node: &Value) -> Option<Shortage> {
+pub(crate) fn shortage(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Option<Shortage> {
     let allocatable = |name: &str| {
         let amount = node.pointer("/status/allocatable").and_then(|list| list.get(name));
         amount.and_then(|amount| Quantity::from_json(amount).ok()).map_or(0, |amount| amount.nanos())
@@ -143,7 +143,7 @@ pub(crate) fn shortage(pod: &Pod, others: &[Pod], node: &Value) -> Option<Shorta
     if count + ONE > allocatable("pods") {
         return lacks("pods", ONE, count, allocatable("pods"));
     }
-    let used: Vec<BTreeMap<String, i128>> = others.iter().map(requests).collect();
+    let used: Vec<BTreeMap<String, i128>> = others.iter().map(|other| requests(other)).collect();
     let wanted = requests(pod);
     // The usual ones first, as upstream looks at them.
     let mut names: Vec<&String> = wanted.keys().collect();

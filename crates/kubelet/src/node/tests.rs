@@ -27,7 +27,7 @@ fn asks(cpu: &str, memory: &str) -> Value {
 }
 
 fn check(spec: Value, others: &[Value], expect: Result<(), (&str, &str)>) {
-    let others: Vec<Pod> = others.iter().cloned().map(pod).collect();
+    let others: Vec<_> = others.iter().map(|other| pod(other.clone()).into()).collect();
     let found = admit(&pod(spec.clone()), &others, &node());
     let expect = expect.map_err(|(reason, message)| (reason.to_owned(), format!("Pod was rejected: {message}")));
     assert_eq!(found.map_err(|verdict| (verdict.reason, verdict.message)), expect, "{spec}");
