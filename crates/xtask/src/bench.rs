@@ -163,7 +163,7 @@ mod tests {
             let only: Vec<String> = only.split(',').map(Into::into).collect();
             chosen(&only).expect("known names").iter().map(|row| row.name).collect()
         };
-        assert_eq!(names("net-,list"), ["list", "net-pods", "net-wireguard", "net-veth"]);
+        assert_eq!(names("net-,list"), ["list", "net-pods", "net-wireguard", "net-veth", "net-lossy"]);
         assert_eq!(chosen(&[]).expect("all").len(), ROWS.len());
         let error = chosen(&["nothing".into()]).expect_err("no such row").to_string();
         assert!(error.contains("nothing") && error.contains("create-1"), "{error}");
