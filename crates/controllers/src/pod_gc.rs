@@ -135,7 +135,7 @@ fn failed(pod: &Value, now: Timestamp) -> Action {
 
 /// The oldest ended pods beyond the number; evicted ones first.
 fn ended(view: &dyn View) -> Vec<Action> {
-    let mut all: Vec<Object> = view.list(&POD, "").filter(|pod| is_terminal(pod)).collect();
+    let mut all: Vec<Object> = ["Succeeded", "Failed"].map(|phase| view.selected(&POD, "status.phase", phase)).concat();
     let surplus = all.len().saturating_sub(ENDED_MAX).min(BURST);
     let evicted = |pod: &Value| text(pod, "/status/reason") == "Evicted";
     all.sort_by_cached_key(|pod| (!evicted(pod), meta::creation_timestamp(pod).to_owned(), meta::name(pod).to_owned()));
