@@ -64,6 +64,7 @@ pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<()
             queues.tell_facts(&news(&before, &now));
         }
         before = now;
+        tokio::time::sleep(context.look_pause()).await;
         tokio::select! {
             changed = liveness.changed() => changed?,
             changed = paths.changed() => changed?,
