@@ -27,6 +27,9 @@ const EXCHANGES: usize = 1 << 17;
 /// Changes that wait for the end of a pause; more end it.
 const GATHERED_MAX: usize = 2048;
 
+/// Changes that are encoded without waiting for a turn.
+const FEW: usize = 32;
+
 /// News that are sent in one frame, in bytes, unless one alone is larger.
 const FRAME_BYTES: usize = 256 << 10;
 
@@ -40,6 +43,8 @@ pub struct Server {
     name_of: NameOf,
     places: Arc<Semaphore>,
     encoded: Arc<Encoded>,
+    /// To encode more than a [`FEW`] changes.
+    turns: Arc<Semaphore>,
     pace: Arc<Pace>,
 }
 
@@ -57,6 +62,9 @@ impl Server {
             name_of,
             places: Arc::new(Semaphore::new(EXCHANGES)),
             encoded: Arc::default(),
+            turns: Arc::new(Semaphore::new(
+                std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)),
+            )),
             pace: Arc::default(),
         }
     }
@@ -77,6 +85,16 @@ impl Server {
         })
     }
 
+    /// Where hundreds of members begin anew at once, they take half of the cores: else the agreement would wait behind them all.
+    async fn told(&self, feed: &mut LocalFeed, changes: Vec<Change>) -> Vec<Bytes> {
+        let turn = if changes.len() > FEW { self.turns.acquire().await.ok() } else { None };
+        let news = changes.into_iter().map(|change| feed.told(change, &self.encoded)).collect();
+        if turn.is_some() {
+            tokio::task::yield_now().await;
+        }
+        news
+    }
+
     async fn exchange(&self, caller: Caller, method: Method, mut channel: Channel) -> Result<(), Error> {
         let Caller::Member(id, _) = caller else { return Err("only members ask".into()) };
         let name = (self.name_of)(id).ok_or("this member is unknown here")?;
@@ -95,7 +113,7 @@ impl Server {
             (true, Some(client)) => {
                 let pace = std::ptr::eq(call.kind, &ENDPOINT_SLICE).then(|| Pace::clone(&self.pace));
                 // Boxed, or each watch would keep the room of a request for as long as it lasts.
-                stream(channel, Box::pin(follow(&client, call)).await, &self.encoded, pace).await?;
+                stream(channel, Box::pin(follow(&client, call)).await, self, pace).await?;
             }
         }
         Ok(())
@@ -118,7 +136,7 @@ async fn send(channel: &mut Channel, what: &(impl serde::Serialize + ?Sized)) ->
 async fn stream(
     channel: Channel,
     feed: Result<LocalFeed, ApiError>,
-    encoded: &Encoded,
+    server: &Server,
     pace: Option<Pace>,
 ) -> Result<(), Error> {
     let (mut asker, mut sender) = channel.split();
@@ -138,7 +156,7 @@ async fn stream(
             _ = asker.receive() => return Ok(()),
         };
         let Some(changes) = changes else { return Ok(sender.finish().await?) };
-        let news: Vec<Bytes> = changes.into_iter().map(|change| feed.told(change, encoded)).collect();
+        let news = server.told(&mut feed, changes).await;
         for frame in frames(&news) {
             sender.send(&frame).await?;
         }
