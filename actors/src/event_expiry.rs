@@ -111,4 +111,8 @@ impl Work for EventExpiry {
     fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
         Box::pin(self.expire())
     }
+
+    fn runtime(&self) -> Option<tokio::runtime::Handle> {
+        self.context.leading().map(|_| crate::threads::bulk())
+    }
 }

@@ -49,8 +49,8 @@ pub mod secrets;
 pub mod sign_in;
 pub mod silence;
 pub mod streams;
+mod threads;
 pub mod upgrade;
-mod urgent;
 pub mod voters;
 
 pub use config::Config;

@@ -20,7 +20,7 @@ use crate::config::Config;
 use crate::context::Context;
 use crate::joining::Admission;
 use crate::rpc::Rpc;
-use crate::urgent::urgent;
+use crate::threads::urgent;
 use crate::{
     acme, api, audit, autoscaler,
     certificate_requests::{self, CertificateRequests},

@@ -91,4 +91,8 @@ impl Work for Routes {
     fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
         Box::pin(self.run())
     }
+
+    fn runtime(&self) -> Option<tokio::runtime::Handle> {
+        self.context.leading().map(|_| crate::threads::bulk())
+    }
 }

@@ -67,7 +67,7 @@ impl Scheduler {
         if !runs {
             info!(term, "pods are scheduled here");
             let mut task = JoinSet::new();
-            task.spawn(schedule(self.context.clone(), term));
+            task.spawn_on(schedule(self.context.clone(), term), &crate::threads::bulk());
             *running = Some((term, task));
         }
     }

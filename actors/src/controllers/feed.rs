@@ -66,7 +66,7 @@ impl Feed {
         if !fed {
             info!(term, "controllers run here");
             let mut task = JoinSet::new();
-            task.spawn(feed(self.context.clone(), self.queues.clone()));
+            task.spawn_on(feed(self.context.clone(), self.queues.clone()), &crate::threads::bulk());
             *feeding = Some((term, task));
         }
     }

@@ -164,4 +164,8 @@ impl Work for Runner {
     fn workers(&self) -> usize {
         if self.controller.has_independent_keys() { WORKERS } else { 1 }
     }
+
+    fn runtime(&self) -> Option<tokio::runtime::Handle> {
+        self.context.leading().map(|_| crate::threads::bulk())
+    }
 }

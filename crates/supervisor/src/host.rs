@@ -13,6 +13,7 @@ use actix::prelude::*;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::Serialize;
+use tokio::runtime;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
@@ -46,6 +47,11 @@ pub trait Work: Send + Sync + 'static {
     fn workers(&self) -> usize {
         1
     }
+
+    /// Where its next run takes place, if not in the system's runtime.
+    fn runtime(&self) -> Option<runtime::Handle> {
+        None
+    }
 }
 
 /// One that others hold, too: it outlives its host's restarts.
@@ -58,6 +64,10 @@ impl<W: Work> Work for Arc<W> {
 
     fn workers(&self) -> usize {
         W::workers(self)
+    }
+
+    fn runtime(&self) -> Option<runtime::Handle> {
+        W::runtime(self)
     }
 }
 
@@ -217,7 +227,8 @@ impl<W: Work> Host<W> {
         self.running.insert(key.clone(), false);
         let work = self.work.get_or_insert_with(|| Arc::new((self.factory)())).clone();
         let (deadline, running_key) = (self.rules.deadline, key.clone());
-        let mut task = tokio::spawn(async move { work.run(running_key).await });
+        let runtime = work.runtime().unwrap_or_else(runtime::Handle::current);
+        let mut task = runtime.spawn(async move { work.run(running_key).await });
         let guarded = async move {
             let ended = tokio::time::timeout(deadline, &mut task).await;
             task.abort();

@@ -127,3 +127,39 @@ fn keys_run_side_by_side_and_none_beside_itself() {
     drop(first);
     next(1);
 }
+
+/// Says that it runs, and then keeps its thread until it is told to go on.
+struct Hog(runtime::Handle, mpsc::Sender<()>, Mutex<std::sync::mpsc::Receiver<()>>);
+
+impl Work for Hog {
+    type Key = ();
+
+    fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(async move {
+            self.1.send(()).await?;
+            self.2.lock().recv()?;
+            Ok(Next::Done)
+        })
+    }
+
+    fn runtime(&self) -> Option<runtime::Handle> {
+        Some(self.0.clone())
+    }
+}
+
+#[test]
+fn work_in_a_runtime_of_its_own_holds_up_no_other() {
+    let one_thread = || Arc::new(runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap());
+    let (shared, apart) = (one_thread(), one_thread());
+    let system = ActorSystem::open(&shared).unwrap();
+    let ((runs, mut ran), (go_on, told)) = (mpsc::channel(1), std::sync::mpsc::channel());
+    let hog = Arc::new(Hog(apart.handle().clone(), runs, Mutex::new(told)));
+    let host = system.host(Rules { name: "hog", deadline: Duration::from_secs(60), resync: None }, move || hog.clone());
+    host.refresh(());
+    ran.blocking_recv().unwrap();
+    let (answer, answered) = std::sync::mpsc::channel();
+    shared.spawn(async move { answer.send(()) });
+    let answered = answered.recv_timeout(Duration::from_secs(10));
+    go_on.send(()).unwrap();
+    assert_eq!(answered, Ok(()));
+}
