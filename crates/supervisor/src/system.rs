@@ -1,4 +1,4 @@
-//! Where hosts run: one actix system on a thread of its own, driven by the process's one tokio runtime, so that a
+//! Where hosts run: one actix system on a thread of its own, driven by the process's main tokio runtime, so that a
 //! `tokio::spawn` within a handler lands on the shared workers.
 
 use std::sync::Arc;

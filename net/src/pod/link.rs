@@ -10,7 +10,7 @@ use std::{
 };
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::{
     key::sha256,
@@ -101,7 +101,8 @@ fn attach_inside(pod: &Pod<'_>, netlink: &mut Netlink) -> io::Result<()> {
         netlink.set_neighbour(link, gateway, HOST_MAC)?;
         netlink.set_route(&Route { target: Target::Gateway(link, gateway), ..Route::new(all) })?;
         if let Err(error) = pod.congestion.route(netlink, link, gateway) {
-            debug!(%error, "the pod has the machine's congestion control");
+            let control = pod.congestion.control.as_deref();
+            warn!(%error, control, "the kernel refuses this congestion control: name another in podCongestionControl");
         }
     }
     Ok(())
