@@ -138,8 +138,12 @@ impl PodNetwork {
     }
 
     /// For pods that are attached from now on.
-    pub fn set_congestion(&self, congestion: Congestion) {
-        *self.0.congestion.lock() = congestion;
+    ///
+    /// # Errors
+    /// Where the control is another than before, and the kernel does not have it: pods have the machine's then.
+    pub fn set_congestion(&self, congestion: &Congestion) -> io::Result<()> {
+        let before = std::mem::replace(&mut *self.0.congestion.lock(), congestion.clone());
+        if before.control == congestion.control { Ok(()) } else { congestion.check() }
     }
 
     /// Attaches a pod. Done before, it is made whole where something is missing, and keeps its addresses.

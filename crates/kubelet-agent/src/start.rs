@@ -241,7 +241,7 @@ async fn follow_membership(
                 Some((network, before)) if before == *ranges => Some((network, before)),
                 before => Some((open_network(&state_dir, &kubelet, before, ranges, &node).await, ranges.clone())),
             };
-            own.iter().for_each(|(network, _)| network.set_congestion(congestion(&kubelet)));
+            own.iter().for_each(|(network, _)| set_congestion(network, &kubelet));
             node.refresh(());
         }
         if membership.changed().await.is_err() {
@@ -273,9 +273,15 @@ fn note_cluster(kubelet: &KubeletContext, cluster: &Membership) {
     }
 }
 
-fn congestion(kubelet: &KubeletContext) -> Congestion {
+fn set_congestion(network: &PodNetwork, kubelet: &KubeletContext) {
     let within = kubelet.membership.borrow().as_ref().map(|known| known.ranges.clone()).unwrap_or_default();
-    Congestion { control: kubelet.facts().config.congestion.clone(), within }
+    let congestion = Congestion { control: kubelet.facts().config.congestion.clone(), within };
+    if let (Err(error), Some(control)) = (network.set_congestion(&congestion), &congestion.control) {
+        let message =
+            format!("podCongestionControl: the kernel refuses {control} ({error}), so pods have this machine's own");
+        warn!(message, "a setting of all kubelets is not used");
+        kubelet.recorder.node(&kubelet.name, "Warning", "CongestionControlUnavailable", &message);
+    }
 }
 
 /// Opens the network, or has the one that is open take up more ranges.
@@ -295,7 +301,7 @@ async fn open_network(
         };
         let why = match opened {
             Ok(Ok(network)) => {
-                network.set_congestion(congestion(kubelet));
+                set_congestion(&network, kubelet);
                 *kubelet.network_error.write() = None;
                 kubelet.network.send_replace(Some(Arc::new(network.clone()) as Arc<dyn Network>));
                 return network;

@@ -10,7 +10,8 @@ use std::{
 };
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use tracing::{debug, warn};
+use socket2::{Domain, Socket, Type};
+use tracing::debug;
 
 use crate::{
     key::sha256,
@@ -101,14 +102,19 @@ fn attach_inside(pod: &Pod<'_>, netlink: &mut Netlink) -> io::Result<()> {
         netlink.set_neighbour(link, gateway, HOST_MAC)?;
         netlink.set_route(&Route { target: Target::Gateway(link, gateway), ..Route::new(all) })?;
         if let Err(error) = pod.congestion.route(netlink, link, gateway) {
-            let control = pod.congestion.control.as_deref();
-            warn!(%error, control, "the kernel refuses this congestion control: name another in podCongestionControl");
+            debug!(%error, "the pod has the machine's congestion control");
         }
     }
     Ok(())
 }
 
 impl Congestion {
+    /// Whether the kernel has the control; it loads one that is a module.
+    pub(super) fn check(&self) -> io::Result<()> {
+        let Some(control) = &self.control else { return Ok(()) };
+        Socket::new(Domain::IPV4, Type::STREAM, None)?.set_tcp_congestion(control.as_bytes())
+    }
+
     /// By routes: a namespace's own setting takes only what the machine allows to everybody, and would count outside of the cluster, too.
     fn route(&self, netlink: &mut Netlink, link: u32, gateway: IpAddr) -> io::Result<()> {
         let is_due = |range: &&IpNet| self.control.is_some() && range.addr().is_ipv4() == gateway.is_ipv4();

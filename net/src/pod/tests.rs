@@ -99,7 +99,9 @@ fn tcp_has_the_clusters_congestion_control_within_it_alone() {
     node.machine.add_address("lo", outside);
     // Every kernel has reno, and hardly one uses it.
     for (row, (control, expect)) in [(Some("reno"), "reno"), (Some("unknown"), &own), (None, &own)].iter().enumerate() {
-        node.network.set_congestion(Congestion { control: control.map(str::to_owned), within: within.clone() });
+        let congestion = Congestion { control: control.map(str::to_owned), within: within.clone() };
+        let refused = [(); 2].map(|()| node.network.set_congestion(&congestion).is_err());
+        assert_eq!(refused, [*control == Some("unknown"), false], "it is told once");
         let ((a, _), (b, addresses)) = (node.pod(&format!("a{row}")), node.pod(&format!("b{row}")));
         addresses.iter().for_each(|address| assert_eq!(controls(&a, &b, *address), [*expect; 2], "{control:?}"));
         assert_eq!(controls(&a, &node.machine, outside)[0], own);
