@@ -1,6 +1,7 @@
 //! Nodes with overlays in real namespaces, joined by a cable. Each test needs root.
 
 mod faults;
+mod flood;
 
 use std::{
     sync::atomic::Ordering,

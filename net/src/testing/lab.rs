@@ -135,6 +135,17 @@ impl Machine {
 
     /// Sends so many bytes over TCP and has them counted; tells whether all arrived, and as whom the client was seen.
     pub(crate) fn stream(&self, to: &Self, address: IpAddr, length: usize) -> io::Result<IpAddr> {
+        self.stream_within(PACKET_TIMEOUT, to, address, length)
+    }
+
+    /// The same where the connection may take so long to open: on a way that is full, its first packets may be lost several times.
+    pub(crate) fn stream_within(
+        &self,
+        open: Duration,
+        to: &Self,
+        address: IpAddr,
+        length: usize,
+    ) -> io::Result<IpAddr> {
         let listener = to.run(|| TcpListener::bind(SocketAddr::new(address, PORT)).unwrap());
         let server = std::thread::spawn(move || {
             let (mut stream, peer) = listener.accept()?;
@@ -143,7 +154,7 @@ impl Machine {
             Ok::<_, io::Error>(peer.ip())
         });
         let exchanged = self.attempt(|| {
-            let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address, PORT), PACKET_TIMEOUT)?;
+            let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address, PORT), open)?;
             stream.set_read_timeout(Some(Duration::from_secs(10)))?;
             stream.write_all(&vec![7; length])?;
             let mut received = [0; 8];

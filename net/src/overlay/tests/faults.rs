@@ -10,7 +10,7 @@ use std::{
 use arc_swap::ArcSwap;
 use nix::sys::socket::{setsockopt, sockopt};
 
-use super::*;
+use super::{flood::Flood, *};
 use crate::cipher::Kind;
 
 /// One packet of so many is lost, comes twice, or comes after so many others.
@@ -183,49 +183,6 @@ fn what_is_sealed_for_the_process_before_is_not_held_against_the_kernel() {
     let counters = b.overlay().counters();
     assert!(count(&counters.unsealed) >= TIMES * JOINED as u64, "they came");
     assert_eq!(count(&counters.forged), 0);
-}
-
-/// For two seconds, or as many as `FLOOD_SECONDS` says.
-#[test]
-fn a_flood_both_ways_stalls_nothing_and_kills_no_path() {
-    let seconds = std::env::var("FLOOD_SECONDS").map_or(2, |seconds| seconds.parse().expect("FLOOD_SECONDS"));
-    let Some([a, b]) = connected([1414, 1414]) else { return };
-    let mut paths = [a.overlay().paths(), b.overlay().paths()];
-    paths.iter_mut().for_each(Paths::mark_unchanged);
-    let (began, _floods) = (Instant::now(), [Flood::start(&a, &b), Flood::start(&b, &a)]);
-    let ways = [(&a, &b), (&b, &a)].into_iter().cycle().take_while(|_| began.elapsed().as_secs() < seconds);
-    let took = |(from, to): (&Node, &Node)| {
-        let begun = Instant::now();
-        assert_eq!(from.pod.stream(&to.pod, to.addresses()[0], 4 << 20).unwrap(), from.addresses()[0]);
-        begun.elapsed()
-    };
-    let all: Vec<Duration> = ways.map(took).collect();
-    eprintln!("{} transfers of 4 MiB, the slowest in {:?}", all.len(), all.iter().max());
-    assert!(paths.iter().all(|paths| !paths.has_changed().unwrap()), "a path was taken for dead");
-}
-
-/// Datagrams that nobody reads, as many as go, until it is dropped.
-struct Flood(Arc<AtomicBool>, Option<JoinHandle<()>>);
-
-impl Flood {
-    fn start(from: &Node, to: &Node) -> Self {
-        let (ended, address) = (Arc::new(AtomicBool::new(false)), SocketAddr::new(to.addresses()[0], 9));
-        let (socket, end) = (from.pod.run(|| UdpSocket::bind("0.0.0.0:0").unwrap()), ended.clone());
-        let run = move || {
-            while !end.load(Ordering::Relaxed) {
-                let _ = socket.send_to(&[7; 1200], address);
-                thread::yield_now();
-            }
-        };
-        Self(ended, Some(thread::spawn(run)))
-    }
-}
-
-impl Drop for Flood {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-        self.1.take().into_iter().for_each(|thread| drop(thread.join()));
-    }
 }
 
 #[test]
