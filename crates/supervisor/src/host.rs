@@ -4,7 +4,7 @@
 //! full mailbox loses nothing. A key runs as a task on the shared runtime, never twice at a time. A panic or a run past its
 //! deadline ends the work, which is built anew from its factory: boot, restart and resync are one path.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,7 +117,16 @@ struct Wake;
 pub struct Stop;
 
 /// Keys on their way to a host.
-type Inbox<K> = Arc<Mutex<BTreeSet<K>>>;
+type Inbox<K> = Arc<Mutex<BTreeMap<K, Urgency>>>;
+
+/// How soon a key is to be worked on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Urgency {
+    /// One of very many, for most of which there is nothing to do: others do not wait behind them all.
+    Backlog,
+    /// In its turn.
+    Soon,
+}
 
 /// The sending side of a host; cheap to clone.
 #[derive(Clone)]
@@ -137,9 +146,14 @@ impl<K: Ord + Clone + Send + 'static> Debug for Handle<K> {
 impl<K: Ord + Clone + Send + 'static> Handle<K> {
     /// Work on this key, soon. Safe to lose and to repeat.
     pub fn refresh(&self, key: K) {
+        self.refresh_with(key, Urgency::Soon);
+    }
+
+    /// The same, as urgently as said.
+    pub fn refresh_with(&self, key: K, urgency: Urgency) {
         let mut inbox = self.inbox.lock();
         if inbox.len() < CAPACITY {
-            inbox.insert(key);
+            inbox.entry(key).and_modify(|known| *known = urgency.max(*known)).or_insert(urgency);
         }
         drop(inbox);
         // Full means that a wake-up waits already; closed means that all is ending.
@@ -201,8 +215,12 @@ impl<W: Work> Host<W> {
     /// Starts the next due key, or arms the timer for it.
     fn pump(&mut self, ctx: &mut Context<Self>) {
         let now = self.now();
-        for key in std::mem::take(&mut *self.inbox.lock()) {
-            self.queue.add(key, now);
+        let arrived = std::mem::take(&mut *self.inbox.lock());
+        for (key, urgency) in arrived {
+            match urgency {
+                Urgency::Soon => self.queue.add(key, now),
+                Urgency::Backlog => self.queue.add_to_backlog(key),
+            };
         }
         // Work that is built anew begins once all runs of the one before have ended.
         while self.running.len() < self.work.as_ref().map_or(1, |work| work.workers()) {
@@ -287,7 +305,7 @@ impl<W: Work> Actor for Host<W> {
         ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
         if let Some((period, keys)) = self.rules.resync.clone() {
             let refresh = move |host: &mut Self, ctx: &mut Context<Self>| {
-                host.inbox.lock().extend(keys.iter().cloned());
+                host.inbox.lock().extend(keys.iter().map(|key| (key.clone(), Urgency::Soon)));
                 host.pump(ctx);
             };
             refresh(self, ctx);

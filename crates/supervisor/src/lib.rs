@@ -7,5 +7,5 @@ pub mod host;
 pub mod queue;
 pub mod system;
 
-pub use host::{Error, Handle, Host, Next, Observation, Rules, Work};
+pub use host::{Error, Handle, Host, Next, Observation, Rules, Urgency, Work};
 pub use system::ActorSystem;

@@ -1,4 +1,4 @@
-//! A work queue of keys: each waits at most once, failures come back later, poison is set aside.
+//! A work queue of keys: each waits at most once, failures come back later, poison is set aside, a backlog holds up nothing.
 //! Pure: time is a [`Duration`] since the queue's start, the jitter's randomness is an argument.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +25,9 @@ pub struct Queue<K> {
     due: BTreeMap<K, Duration>,
     /// The same by time, so that the first is found without looking at all.
     order: BTreeSet<(Duration, K)>,
+    /// Keys that are in no hurry: where others are due, they have every second turn.
+    backlog: BTreeSet<K>,
+    is_backlogs_turn: bool,
     failures: BTreeMap<K, u32>,
     panics: BTreeMap<K, u32>,
     /// Until when.
@@ -36,6 +39,8 @@ impl<K> Default for Queue<K> {
         Self {
             due: BTreeMap::new(),
             order: BTreeSet::new(),
+            backlog: BTreeSet::new(),
+            is_backlogs_turn: false,
             failures: BTreeMap::new(),
             panics: BTreeMap::new(),
             aside: BTreeMap::new(),
@@ -58,14 +63,40 @@ impl<K: Ord + Clone> Queue<K> {
         true
     }
 
-    /// Takes the key that is due first.
-    pub fn take(&mut self, now: Duration) -> Option<K> {
-        if self.next_due()? > now {
-            return None;
+    /// Wants the key to be worked on, but not at the cost of those that are due. Tells whether there was room.
+    pub fn add_to_backlog(&mut self, key: K) -> bool {
+        let fits = self.backlog.len() < CAPACITY;
+        if fits {
+            self.backlog.insert(key);
         }
-        let (_, key) = self.order.pop_first()?;
-        self.due.remove(&key);
+        fits
+    }
+
+    /// Takes the key that is due first, or one of the backlog.
+    pub fn take(&mut self, now: Duration) -> Option<K> {
+        let key = match self.is_backlogs_turn {
+            true => self.take_backlog(now).or_else(|| self.take_due(now)),
+            false => self.take_due(now).or_else(|| self.take_backlog(now)),
+        }?;
+        self.is_backlogs_turn = !self.is_backlogs_turn;
+        self.backlog.remove(&key);
+        self.forget_due(&key);
         Some(key)
+    }
+
+    fn take_due(&mut self, now: Duration) -> Option<K> {
+        (self.next_due()? <= now).then(|| self.order.pop_first()).flatten().map(|(_, key)| key)
+    }
+
+    /// One that is set aside is due when that is over.
+    fn take_backlog(&mut self, now: Duration) -> Option<K> {
+        std::iter::from_fn(|| self.backlog.pop_first()).find(|key| self.aside.get(key).is_none_or(|end| *end <= now))
+    }
+
+    fn forget_due(&mut self, key: &K) {
+        if let Some((key, due)) = self.due.remove_entry(key) {
+            self.order.remove(&(due, key));
+        }
     }
 
     /// When the next key is due.
@@ -95,9 +126,7 @@ impl<K: Ord + Clone> Queue<K> {
         let panics = self.panics.entry(key.clone()).or_default();
         *panics = panics.saturating_add(1);
         if *panics >= PANICS_ALLOWED {
-            if let Some(due) = self.due.remove(&key) {
-                self.order.remove(&(due, key.clone()));
-            }
+            self.forget_due(&key);
             self.aside.insert(key.clone(), now + ASIDE_FOR);
             self.add(key, now);
             return true;
@@ -108,12 +137,12 @@ impl<K: Ord + Clone> Queue<K> {
 
     /// Keys that wait.
     pub fn len(&self) -> usize {
-        self.due.len()
+        self.due.len() + self.backlog.len()
     }
 
     /// Whether no key waits.
     pub fn is_empty(&self) -> bool {
-        self.due.is_empty()
+        self.len() == 0
     }
 
     /// Keys that were set aside.
@@ -137,6 +166,17 @@ mod tests {
         assert_eq!((queue.len(), queue.next_due()), (2, Some(ms(5))));
         assert_eq!((queue.take(ms(4)), queue.take(ms(9)), queue.take(ms(9))), (None, Some("b"), Some("a")));
         assert!(queue.is_empty());
+    }
+
+    #[test]
+    fn a_backlog_and_what_is_due_take_turns_and_each_key_has_one() {
+        let mut queue = Queue::default();
+        (0..PANICS_ALLOWED).for_each(|_| _ = queue.panicked("aside", ms(0), 0.5));
+        assert!(["aside", "b1", "b2", "b3", "b4", "both", "later"].into_iter().all(|key| queue.add_to_backlog(key)));
+        assert!(queue.add("new", ms(1)) && queue.add("both", ms(2)) && queue.add("later", ms(99)));
+        let taken: Vec<_> = std::iter::from_fn(|| queue.take(ms(5))).collect();
+        assert_eq!(taken, ["new", "b1", "both", "b2", "b3", "b4", "later"]);
+        assert_eq!((queue.len(), queue.take(ASIDE_FOR)), (1, Some("aside")));
     }
 
     #[test]
