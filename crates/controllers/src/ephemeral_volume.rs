@@ -22,7 +22,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "ephemeral-volume-controller",
     account: "ephemeral-volume-controller",
     watches: &[
-        Watch { kinds: Kinds::One(&POD), keys: change::itself },
+        Watch { kinds: Kinds::One(&POD), keys: of_pods },
         Watch { kinds: Kinds::One(&PERSISTENT_VOLUME_CLAIM), keys: of_claims },
     ],
     facts: change::no_facts,
@@ -31,6 +31,13 @@ pub const CONTROLLER: Controller = Controller {
 
 /// Time after which a name that somebody else has is tried again: nothing tells when it is free.
 const TAKEN_PAUSE: SignedDuration = SignedDuration::from_secs(60);
+
+/// Few pods have such a volume.
+fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
+    if change.may_have("\"ephemeral\"") {
+        change::itself(change, keys);
+    }
+}
 
 /// The pod whose claim is gone.
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
@@ -100,6 +107,13 @@ mod tests {
 
     fn check(world: &World, expect: &[&str]) {
         assert_eq!(world.told(&CONTROLLER, &Key::new("n", "p")), expect);
+    }
+
+    #[test]
+    fn only_a_pod_with_such_a_volume_is_looked_at() {
+        let woken = |pod: Value| World::keys(&CONTROLLER, &POD, "n", "p", None, Some(pod));
+        assert_eq!(woken(Value::clone(&world().object(&POD, "n", "p"))), [Key::new("n", "p")]);
+        assert_eq!(woken(json!({ "spec": { "volumes": [{ "name": "own", "emptyDir": {} }] } })), []);
     }
 
     #[test]

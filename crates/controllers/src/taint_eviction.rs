@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 pub(crate) use tolerance::Tolerance;
 
 use crate::{
-    Action, Change, Cluster, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change,
+    Action, Change, Cluster, Controller, Key, Kinds, Object, Patch, Plan, Preconditions, Target, View, Watch, change,
     workload::News,
 };
 
@@ -38,10 +38,13 @@ pub const CONTROLLER: Controller = Controller {
 /// The taint of a node that is not heard.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
-/// A node's key decides about all its pods.
+/// A node's key decides about all its pods, so it is woken only by one that comes to it or tolerates something else.
 fn pods(change: &dyn Change, keys: &mut Vec<Key>) {
-    let node = change.after().map(|pod| text(&pod, "/spec/nodeName").to_owned()).unwrap_or_default();
-    if !node.is_empty() {
+    let Some(pod) = change.after() else { return };
+    let node = text(&pod, "/spec/nodeName");
+    let is_same =
+        |old: Object| ["nodeName", "tolerations"].iter().all(|field| old["spec"][field] == pod["spec"][field]);
+    if !node.is_empty() && !change.before().is_some_and(is_same) {
         keys.push(Key::new("", node));
     }
 }
@@ -166,6 +169,21 @@ mod tests {
         check(&world(own(), exists(json!(8)), None), false, Some(3));
         check(&world(own(), exists(json!(5)), None), true, None);
         check(&world(own(), json!([{ "key": "other", "operator": "Exists" }]), None), true, None);
+    }
+
+    #[test]
+    fn a_pod_wakes_its_node_when_it_comes_or_tolerates_something_else() {
+        let pod = |node: &str, key: &str, phase: &str| json!({ "spec": { "nodeName": node, "tolerations": [{ "key": key }] }, "status": { "phase": phase } });
+        let rows = [
+            (None, true),
+            (Some(pod("", "k", "Running")), true),
+            (Some(pod("a", "other", "Running")), true),
+            (Some(pod("a", "k", "Pending")), false),
+        ];
+        for (old, wakes) in rows {
+            let keys = World::keys(&CONTROLLER, &POD, "n", "p", old.clone(), Some(pod("a", "k", "Running")));
+            assert_eq!(keys, Vec::from_iter(wakes.then(|| Key::new("", "a"))), "{old:?}");
+        }
     }
 
     #[test]
