@@ -1,8 +1,8 @@
 //! Runs the controllers on the leader. Decided by the crate `controllers`; here are their queues and their hands.
 //!
 //! Every node has a host per controller, which drops its keys while the node does not lead. A [`Feed`] fills the queues
-//! for as long as it does: first every key there is, then those of what changes. So becoming leader, starting and
-//! resync are one path, and a deposed leader's last writes are refused by the term they carry.
+//! for as long as it does: with the keys of what changes, and behind them every key there is. So becoming leader and starting
+//! are one path, and a deposed leader's last writes are refused by the term they carry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use supervisor::{Handle, Rules};
 mod execute;
 mod facts;
 mod feed;
+mod resync;
 mod run;
 pub(crate) mod snapshot;
 

@@ -95,7 +95,7 @@ fn last(batch: Arc<[Arc<Event>]>) -> Revision {
 }
 
 impl Queues {
-    fn tell_facts(&self, facts: &Cluster) {
+    pub(super) fn tell_facts(&self, facts: &Cluster) {
         for (controller, handle) in &self.rows {
             let mut keys = Vec::new();
             (controller.facts)(facts, &mut keys);

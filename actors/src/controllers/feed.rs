@@ -1,7 +1,7 @@
-//! Fills the controllers' queues while this node leads: all keys first, then those of what changes. Main type: [`Feed`].
+//! Fills the controllers' queues while this node leads: the keys of what changes, and behind them all there are. Main type: [`Feed`].
 
 use std::cell::OnceCell;
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,25 +16,18 @@ use futures::stream::SelectAll;
 use parking_lot::Mutex;
 use store::{Event, Freshness, Record, Scope, Storage, View};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
 use tracing::{debug, error, info};
 
 use super::snapshot::Changed;
-use super::{Queues, facts};
+use super::{Queues, facts, resync};
 use crate::context::Context;
-use supervisor::{Error, Next, Rules, Work};
-
-/// How often every key is asked for although nothing changed. Repairs what was lost; costs a walk over all objects.
-const RESYNC: Duration = Duration::from_secs(600);
+use supervisor::{Error, Next, Rules, Urgency, Work};
 
 /// Wait before a feed that broke off starts anew.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// How often it is looked whether the feed is as it should be, although nobody asked.
 const PERIOD: Duration = Duration::from_secs(10);
-
-/// Records of a resync between two chances for others to run.
-const RECORDS_AT_ONCE: usize = 256;
 
 /// How the host treats a [`Feed`].
 pub fn feed_rules() -> Rules<()> {
@@ -88,7 +81,8 @@ async fn feed(context: Arc<Context>, queues: Queues) {
             return;
         }
         let ended = tokio::select! {
-            ended = round(&context, &queues) => ended,
+            ended = follow(&context, &queues) => ended,
+            ended = resync::periodically(&context, &queues) => ended,
             ended = facts::follow(&context, &queues) => ended,
         };
         if let Err(error) = ended {
@@ -98,60 +92,62 @@ async fn feed(context: Arc<Context>, queues: Queues) {
     }
 }
 
-/// Everything, then what changes, until it is time for everything again.
-async fn round(context: &Context, queues: &Queues) -> Result<(), Error> {
+/// What changes, until a watch breaks; and beside it all that is there. That takes long in a large cluster, and no watch waits so long.
+async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
     let mut catalogs = context.api.borrow().as_ref().ok_or("the API server ended")?.server.catalog();
-    let (mut known, mut news) = (HashSet::new(), SelectAll::new());
-    let end = Instant::now() + RESYNC;
+    // By the beginning of their keys. One that is defined no more stays: the end of its last objects may be on its way.
+    let (mut kinds, mut news, mut walks) = (HashMap::new(), SelectAll::new(), JoinSet::new());
     loop {
         let catalog = catalogs.borrow_and_update().clone();
-        let added: Vec<_> = catalog.stored().filter(|kind| known.insert(object::prefix(kind, ""))).collect();
-        if !added.is_empty() {
-            let view = context.view().await?;
-            tell_all(queues, &view, &catalog, &added).await;
-            for kind in added {
-                let scope = Scope { prefix: object::prefix(kind, ""), index: None };
-                let news_of_kind = context.raft.watch(scope, view.revision())?.map(move |batch| (kind, batch));
-                news.push(news_of_kind.boxed());
-            }
+        let added: Vec<_> =
+            catalog.stored().filter(|kind| kinds.insert(object::prefix(kind, ""), *kind).is_none()).collect();
+        let revision = context.view().await?.revision();
+        for prefix in added.iter().map(|kind| object::prefix(kind, "")) {
+            let batches = context.raft.watch(Scope { prefix: prefix.clone(), index: None }, revision)?;
+            news.push(batches.map(move |batch| (prefix.clone(), batch)).boxed());
         }
+        walks.spawn(resync::at_once(context.clone(), queues.clone(), added));
         // Until definitions change.
         loop {
-            let (kind, batch) = tokio::select! {
-                next = timeout_at(end, news.next()) => match next {
-                    Ok(next) => next.ok_or("the watches ended")?,
-                    Err(_) => return Ok(()),
-                },
-                changed = catalogs.changed() => match changed {
-                    Ok(()) => break,
-                    Err(_) => return Err("the API server ended".into()),
-                },
-            };
-            let batch = batch?;
-            let Some(first) = batch.first() else { continue };
-            // Watches are told before views: what is woken must not read the past.
-            let view = context.raft.read(Freshness::AtLeast(first.revision)).await?;
-            let told = |event: &Event| queues.tell(&view, &catalog, kind, event.old.as_deref(), event.new.as_deref());
-            batch.iter().for_each(|event| told(event));
+            tokio::select! {
+                next = news.next() => {
+                    let (prefix, batch) = next.ok_or("the watches ended")?;
+                    tell_batch(context, queues, &catalog, kinds[&prefix], &batch?).await?;
+                }
+                Some(walked) = walks.join_next() => walked??,
+                changed = catalogs.changed() => break changed.map_err(|_| "the API server ended")?,
+            }
         }
     }
 }
 
-/// All there is of these kinds, as if it had just been created.
-async fn tell_all(queues: &Queues, view: &View, catalog: &Catalog, kinds: &[&'static Kind]) {
-    for kind in kinds {
-        for (at, record) in view.range(&object::prefix(kind, ""), None).enumerate() {
-            queues.tell(view, catalog, kind, None, Some(record));
-            if at % RECORDS_AT_ONCE == RECORDS_AT_ONCE - 1 {
-                tokio::task::yield_now().await;
-            }
-        }
+async fn tell_batch(
+    context: &Context,
+    queues: &Queues,
+    catalog: &Catalog,
+    kind: &'static Kind,
+    batch: &[Arc<Event>],
+) -> Result<(), Error> {
+    let Some(first) = batch.first() else { return Ok(()) };
+    // Watches are told before views: what is woken must not read the past.
+    let view = context.raft.read(Freshness::AtLeast(first.revision)).await?;
+    for event in batch {
+        let change = [event.old.as_deref(), event.new.as_deref()];
+        queues.tell(&view, catalog, kind, change, Urgency::Soon);
     }
+    Ok(())
 }
 
 impl Queues {
     /// Wakes the keys that a change concerns.
-    fn tell(&self, view: &View, catalog: &Catalog, kind: &'static Kind, old: Option<&Record>, new: Option<&Record>) {
+    pub(super) fn tell(
+        &self,
+        view: &View,
+        catalog: &Catalog,
+        kind: &'static Kind,
+        [old, new]: [Option<&Record>; 2],
+        urgency: Urgency,
+    ) {
         let Some(subject) = new.or(old) else { return };
         let Some(key) = api::key::parse(&subject.key) else { return };
         // Before the new one takes its place there.
@@ -160,7 +156,7 @@ impl Queues {
         for (controller, handle) in &self.rows {
             let watches = controller.watches.iter().filter(|watch| watch.kinds.take(kind));
             for key in watches.flat_map(|watch| keys(watch, &change, controller.name)) {
-                handle.refresh(key);
+                handle.refresh_with(key, urgency);
             }
         }
     }

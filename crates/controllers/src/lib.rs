@@ -7,7 +7,7 @@
 //!   because it reads the past;
 //! - a write with an unknown outcome is settled before the key runs again;
 //! - all writes are fenced by the leadership term, and a new leader starts only once it has seen all that was
-//!   acknowledged before, from a resync, which asks for every key there is;
+//!   acknowledged before; beside what changes, it asks for every key there is;
 //! - a key that panics a decider three times is set aside.
 //!
 //! In return a decider is level-triggered: any key at any time, any number of times, nothing remembered in between.
