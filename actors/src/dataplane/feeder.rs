@@ -36,8 +36,8 @@ use node_api::informer::{Changes, Key};
 use node_api::{Api, Face, Informer, Object};
 use supervisor::{Error, Next, Rules, Work};
 
-/// After so long all is told anew: repairs whatever was lost.
-const RETELL: Duration = Duration::from_secs(600);
+/// After so long at most all is told anew: repairs whatever was lost. Nodes that started together do not do so together.
+const RETELL: Duration = Duration::from_secs(1200);
 
 /// How long the orders of one change may take: the data plane reads them as they come.
 const ORDER_LIMIT: Duration = Duration::from_secs(10);
@@ -148,7 +148,7 @@ impl Feeder {
         orders: &mut LinkOrders,
         mut members: tokio::sync::watch::Receiver<Option<Arc<Feed>>>,
     ) -> Result<(), Error> {
-        let end = Instant::now() + RETELL;
+        let end = Instant::now() + RETELL.mul_f64(rand::random_range(0.5..1.0));
         let known = members.borrow_and_update().clone();
         let mut told = self.tell_members(orders, None, known.clone()).await?;
         let mut changes = self.tell_all(orders, known.as_deref()).await?;
