@@ -1,6 +1,10 @@
 //! Pages of a list: tokens that name a revision and a place. Any node makes any page: see [`store::Storage::as_of`].
 //! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#retrieving-large-results-sets-in-chunks>.
 
+mod begun;
+
+pub(crate) use begun::Begun;
+
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
 use store::Revision;

@@ -212,7 +212,8 @@ async fn follow(shared: Arc<ServerState>) {
         authz::follow(Arc::clone(&shared)),
         served::follow(Arc::clone(&shared)),
         aggregation::follow(Arc::clone(&shared)),
-        flow::follow(shared)
+        flow::follow(Arc::clone(&shared)),
+        shared.begun.expire()
     );
 }
 

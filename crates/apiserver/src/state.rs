@@ -16,6 +16,7 @@ use crate::{
     flow::Flow,
     health::Health,
     metrics::Metrics,
+    page::Begun,
     policies,
     records::Archive,
     secrets::FrontProxy,
@@ -35,6 +36,8 @@ pub struct ServerState {
     pub config: Config,
     /// Encodings made before.
     pub cache: Arc<Cache>,
+    /// Lists of which there are more pages.
+    pub(crate) begun: Begun,
     /// Who may do what.
     pub rules: Arc<Rules>,
     /// ServiceAccount tokens: signing and reading them.
@@ -109,6 +112,7 @@ impl ServerState {
         Self {
             storage: Store(storage),
             cache: Arc::new(Cache::new(config.encoding_cache_bytes)),
+            begun: Begun::default(),
             rules: Arc::default(),
             tokens,
             trust: Trust::default(),

@@ -24,6 +24,9 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     let limit = limit(request.query.get("limit"))?;
     let (view, place) = start(shared, &request, &selection).await?;
     let items = select(shared, target.kind, &view, &selection, limit, place.as_ref(), request.now).await?;
+    if !items.continue_token.is_empty() {
+        shared.begun.keep(&view);
+    }
     let stale = request.query.get("resourceVersion") == Some("0");
     let warnings = stale.then(|| version::age_warning(shared)).flatten();
     Ok(Reply { code: 200, answer: Answer::List(items), warnings: warnings.into_iter().collect() })
@@ -72,7 +75,7 @@ async fn view(shared: &Arc<ServerState>, wanted: Wanted) -> Result<View, ApiErro
 /// The state of one revision, on whichever node it was first asked for; `None` where it is too old.
 async fn exactly(shared: &Arc<ServerState>, revision: Revision) -> Result<Option<View>, ApiError> {
     shared.storage.read(Freshness::AtLeast(revision)).await?;
-    Ok(shared.storage.as_of(revision))
+    Ok(shared.begun.view(revision).or_else(|| shared.storage.as_of(revision)))
 }
 
 /// One page of what a version of a kind has; no limit is 0.

@@ -107,7 +107,7 @@ async fn finalizers_put_off_the_end() {
 }
 
 #[tokio::test]
-async fn a_page_can_be_had_from_any_server_while_the_window_reaches_back() {
+async fn a_page_can_be_had_from_any_server_while_the_window_reaches_back_and_then_from_the_first() {
     let storage = MemoryStorage::new(State::default());
     let ((_one, admin), (_two, other)) =
         (cluster_on(&storage, Config::default()).await, cluster_on(&storage, Config::default()).await);
@@ -138,6 +138,7 @@ async fn a_page_can_be_had_from_any_server_while_the_window_reaches_back() {
         };
         storage.apply(&store::Command { request: store::RequestId(i as u128), guards: vec![], ops: vec![op] });
     }
+    assert_eq!(names(&admin.list(&SECRET, "default", &more).await.unwrap()), ["s2", "s3", "s4"]);
     let gone = other.list(&SECRET, "default", &more).await.unwrap_err();
     assert_eq!(gone.code(), 410);
     let inconsistent = gone.continue_token.unwrap();
