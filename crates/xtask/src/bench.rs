@@ -77,6 +77,9 @@ pub(crate) struct Options {
     /// Deployments on them, with six pods and a Service each
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
     deployments: u32,
+    /// How many of them `fleet-roll` changes at most [default: all]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    rolled: Option<u32>,
 }
 
 /// Builds, measures, prints.

@@ -24,7 +24,7 @@ pub(crate) enum Stage {
     Deploy,
     /// Nothing.
     Rest,
-    /// All Deployments get another template.
+    /// Deployments get another template: all, unless fewer were asked for.
     Roll,
     /// A third of the workers is killed, until the API has no ready endpoint on them.
     Lose,
@@ -66,16 +66,15 @@ impl Fleet {
 
     fn measure(&mut self, lab: &Lab, stage: Stage) -> Result<Measured> {
         self.done.push(stage);
-        let deployments = lab.deployments;
         match stage {
             Stage::Join => self.join(lab),
-            Stage::Deploy => self.costs(|fleet| fleet.load(lab, "fleet-deploy", deployments)),
+            Stage::Deploy => self.costs(|fleet| fleet.load(lab, "fleet-deploy", lab.deployments)),
             Stage::Rest => self.costs(|_| {
                 // measured: what processes take over time is what this is about
                 sleep(REST);
                 Ok(())
             }),
-            Stage::Roll => self.costs(|fleet| fleet.load(lab, "fleet-roll", deployments)),
+            Stage::Roll => self.costs(|fleet| fleet.load(lab, "fleet-roll", lab.rolled)),
             Stage::Lose => self.costs(|fleet| {
                 let (_, lost) = fleet.swarms.remove(0);
                 fleet.load(lab, "fleet-lose", lost)

@@ -47,6 +47,7 @@ pub(crate) struct Lab {
     /// Of the large cluster.
     pub(crate) workers: u32,
     pub(crate) deployments: u32,
+    pub(crate) rolled: u32,
     /// The large cluster, once it runs.
     pub(crate) fleet: Option<Fleet>,
     node: Option<Node>,
@@ -61,7 +62,7 @@ impl Lab {
     /// # Errors
     /// Where that does not go.
     pub(crate) fn open(programs: Programs, options: &Options) -> Result<Self> {
-        let Options { seconds, repeats, workers, deployments, .. } = *options;
+        let Options { seconds, repeats, workers, deployments, rolled, .. } = *options;
         let folder = &programs.folder;
         node::remove(folder)?;
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
@@ -71,6 +72,7 @@ impl Lab {
             repeats,
             workers,
             deployments,
+            rolled: rolled.map_or(deployments, |rolled| rolled.min(deployments)),
             fleet: None,
             node: None,
             sandbox: None,

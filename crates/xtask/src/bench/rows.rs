@@ -81,7 +81,7 @@ pub(crate) const ROWS: &[Row] = &[
     own("fleet-join", "workers join, 200 at once", FLEET, |lab| fleet::stage(lab, Stage::Join)),
     own("fleet-deploy", "Deployments and Services, to ready", FLEET, |lab| fleet::stage(lab, Stage::Deploy)),
     own("fleet-rest", "a minute of rest", FLEET, |lab| fleet::stage(lab, Stage::Rest)),
-    own("fleet-roll", "rolling update of all", FLEET, |lab| fleet::stage(lab, Stage::Roll)),
+    own("fleet-roll", "rolling update", FLEET, |lab| fleet::stage(lab, Stage::Roll)),
     own("fleet-lose", "a third lost, to no ready endpoint", FLEET, |lab| fleet::stage(lab, Stage::Lose)),
     own("fleet-failover", "leader killed to next write", FLEET, |lab| fleet::stage(lab, Stage::Failover)),
 ];
