@@ -57,10 +57,11 @@ fn keys(change: &dyn Change, keys: &mut Vec<Key>) {
         return;
     };
     let changed = |old: &Object| meta::owner_references(old) != meta::owner_references(&new);
+    let has_new_owners = old.as_ref().is_none_or(changed) && !meta::owner_references(&new).is_empty();
     if let Some(old) = old.filter(changed) {
         keys.extend(owner::keys(change.catalog(), &old));
     }
-    if !meta::owner_references(&new).is_empty() || waits(&new, FOREGROUND) || waits(&new, ORPHAN) {
+    if has_new_owners || waits(&new, FOREGROUND) || waits(&new, ORPHAN) {
         keys.extend(own());
     }
 }

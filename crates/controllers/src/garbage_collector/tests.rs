@@ -139,6 +139,8 @@ fn a_change_wakes_the_object_and_those_that_wait_for_it() {
     let one = || owned(&[to("a", true)]);
     assert_eq!(keys(None, Some(json!({}))), []);
     assert_eq!(keys(None, Some(one())), [own_key("s")]);
+    assert_eq!(keys(Some(one()), Some(one())), [], "its owners' end wakes it");
+    assert_eq!(keys(Some(one()), Some(owned(&[to("b", true)]))), [owner_key("a"), own_key("s")]);
     assert_eq!(keys(Some(one()), Some(json!({}))), [owner_key("a")]);
     assert_eq!(keys(Some(one()), None), [Key::new("", "uid/u-s"), owner_key("a")]);
     assert_eq!(keys(None, Some(dying(&[ORPHAN]))), [own_key("s")]);
