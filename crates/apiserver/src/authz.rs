@@ -17,7 +17,7 @@ use auth::{
 use futures::{FutureExt, StreamExt, stream};
 use parking_lot::RwLock;
 use serde_json::Value;
-use store::{Event, Freshness, ReadError, Scope};
+use store::{Event, Freshness, ReadError, Scope, View};
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
@@ -164,10 +164,7 @@ async fn follow_once(shared: &ServerState) -> Result<(), ApiError> {
     let view = shared.storage.read(Freshness::Any).await?;
     let watch = |prefix: &str| shared.storage.watch(Scope { prefix: prefix.into(), index: None }, view.revision());
     let mut events = stream::select_all([watch(PREFIX)?, watch(PODS)?, watch(VOLUMES)?]);
-    let (mut index, mut nodes) = (RbacIndex::new(), NodeIndex::new());
-    view.range(PREFIX, None).for_each(|record| _ = index.put(&object::decode(record)));
-    view.range(PODS, None).for_each(|record| nodes.put(&object::decode(record)));
-    view.range(VOLUMES, None).for_each(|record| nodes.put_volume(&object::decode(record)));
+    let (index, nodes) = tokio::task::spawn_blocking(move || indexes(&view)).await.map_err(ApiError::internal)?;
     *rules.index.write() = index;
     *rules.nodes.write() = nodes;
     rules.built.send_replace(true);
@@ -187,6 +184,15 @@ async fn follow_once(shared: &ServerState) -> Result<(), ApiError> {
             _ = wanted.changed() => {}
         }
     }
+}
+
+/// Takes seconds in a large cluster.
+fn indexes(view: &View) -> (RbacIndex, NodeIndex) {
+    let (mut index, mut nodes) = (RbacIndex::new(), NodeIndex::new());
+    view.range(PREFIX, None).for_each(|record| _ = index.put(&object::decode(record)));
+    view.range(PODS, None).for_each(|record| nodes.put(&object::decode(record)));
+    view.range(VOLUMES, None).for_each(|record| nodes.put_volume(&object::decode(record)));
+    (index, nodes)
 }
 
 /// Waits until the index holds all that is acknowledged. Tells whether it does: not for strangers, who have been told of
