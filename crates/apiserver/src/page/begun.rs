@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use store::{Recent, Revision, View};
 use tokio::time::Instant;
 
-/// Views that are kept for sure; up to as many older ones are, too.
+/// Views that may be asked for within one [`PATIENCE`] before older ones go sooner.
 const VIEWS: usize = 16;
 
-/// How long after its last page a view is kept for sure; it is let go within three times that.
+/// How long after its last page a view is kept; it is let go within three times that.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// See the module.
