@@ -92,7 +92,8 @@ pub(crate) async fn kubelet(context: &Context) -> Result<(Vec<Vec<u8>>, KeyPairP
 
 /// Signs it, on a voter: for the names that the cluster knows the member by.
 pub(crate) async fn sign_kubelet(context: &Context, id: NodeId, request: &[u8]) -> Result<Signed, Error> {
-    let view = context.view().await?;
+    // The member asks as soon as it sees its new address recorded, possibly by another voter.
+    let view = context.newest_view().await?;
     let held = context.cluster_key.borrow().clone().ok_or("this node holds no secrets")?;
     let authority = Secrets::open(&view, &held)?.api;
     let member = member::member(&view, id).ok_or("no such member")?;

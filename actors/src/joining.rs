@@ -207,7 +207,9 @@ fn words(refused: &Refused, request: &JoinRequest) -> JoinRefusal {
         Refused::Used(_) => JoinRefusal::UsedToken(request.token),
         Refused::NameTaken { name, holder } => JoinRefusal::NameTaken { name: name.clone(), holder: *holder },
         Refused::Removed(id) => JoinRefusal::Removed(*id),
-        Refused::NoPodRange(_) | Refused::WorkerOnly(_) => JoinRefusal::Invalid(refused.to_string()),
+        Refused::NoPodRange(_) | Refused::Address(_) | Refused::WorkerOnly(_) => {
+            JoinRefusal::Invalid(refused.to_string())
+        }
         Refused::NotReady => BUSY,
     }
 }

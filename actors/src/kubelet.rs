@@ -132,7 +132,8 @@ async fn tell_membership(context: Arc<Context>, told: watch::Sender<Option<Arc<M
 fn membership(context: &Context, feed: &Feed) -> Option<Membership> {
     let member = feed.member(context.id())?;
     let cluster = feed.cluster.as_ref()?;
-    let known = member.addresses.iter().map(|address| address.ip()).collect();
+    // Not the recorded ones: a pod that starts before the record is updated would keep the old `status.hostIP`.
+    let known = crate::addresses::current(context, feed)?.control.iter().map(|address| address.ip()).collect();
     let registration = Registration {
         id: member.id.to_string(),
         labels: member.labels.clone(),

@@ -1,6 +1,7 @@
 //! What a node does by itself: supervised actors, one file each, and the node that wires them.
 
 mod acme;
+mod addresses;
 pub mod api;
 mod api_port;
 mod audit;

@@ -78,6 +78,7 @@ impl Node {
         node.tasks.get_mut().spawn_on(heartbeats::send(node.context.clone(), words.clone()), &urgent());
         let follow = liveness::follow(node.context.clone(), node.gossip.live(), node.gossip.heard(), words);
         node.tasks.get_mut().spawn(follow);
+        node.tasks.get_mut().spawn(crate::addresses::run(node.context.clone()));
         node.start_actors(system);
         node.serve();
         Ok(node)

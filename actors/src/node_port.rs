@@ -97,17 +97,22 @@ pub(crate) fn start(context: &Arc<Context>, kubelet: &Running, listener: Option<
 impl NodePort {
     async fn listen(self: Arc<Self>, listener: TcpListener) {
         let context = self.context.clone();
+        // The certificate is signed by the current CA and names the addresses in the member's record.
+        let inputs = |feed: &Option<Arc<crate::feed::Feed>>| {
+            let feed = feed.as_ref()?;
+            Some((feed.authorities, feed.member(context.id())?.addresses.clone()))
+        };
+        let mut feed = context.feed.subscribe();
+        let mut signed_for = inputs(&feed.borrow());
         let first = signed(&context).await;
         info!(listen = %context.config.kubelet_listen, "tools can ask this node itself");
         let acceptor = Acceptor::new(self, first, TIMEOUTS, CONNECTIONS);
         let renewing = async {
-            let mut feed = context.feed.subscribe();
             loop {
-                let authority = |feed: &Option<Arc<crate::feed::Feed>>| feed.as_ref().and_then(|feed| feed.authorities);
-                let known = authority(&feed.borrow_and_update());
-                let changed = feed.wait_for(|feed| authority(feed) != known);
+                let changed = feed.wait_for(|feed| inputs(feed) != signed_for);
                 // Either way it is time.
                 let _ = timeout(CERTIFICATE_VALIDITY / 2, changed).await;
+                signed_for = inputs(&feed.borrow());
                 acceptor.set_tls(signed(&context).await);
             }
         };

@@ -1,14 +1,13 @@
 //! The questions between members that are not agreement's own: membership feed, leaving, the cluster key.
 //! Main type: [`Rpc`]. Which caller may ask what is the caller table's matter.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use membership::{Member, NodeId, VoterPreference, features, keys, member};
 use net::calls::{
-    ANNOUNCE, ANSWERS, CERTIFY, CERTIFY_KUBELET, ECHO, FIND_IMAGE, GIVE_KEY, HEARTBEAT, IMAGE_PART, LEAVE, MEMBERS,
-    MEMBERS_SINCE, RECORDS, REMOVE_VOLUME, ROTATION, ROUTES, SETTINGS, TAKE_KEY, WHOSE,
+    ANNOUNCE, ANSWERS, CERTIFY, CERTIFY_KUBELET, ECHO, FIND_IMAGE, GIVE_KEY, HEARTBEAT, HINTS, IMAGE_PART, LEAVE,
+    MEMBERS, MEMBERS_SINCE, RECORDS, REMOVE_VOLUME, ROTATION, ROUTES, SET_ADDRESSES, SETTINGS, TAKE_KEY, WHOSE,
 };
 use net::gossip::Heard;
 use net::seal::SealKey;
@@ -17,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use store::Guard;
 use tracing::{debug, info};
 
+use crate::addresses::record;
 use crate::context::Context;
 use crate::feed::{News, Teller};
 use crate::home::KeyBytes;
@@ -28,11 +28,12 @@ use crate::{
 use supervisor::Error;
 
 /// Answered here; the rest is agreement's.
-const OURS: [Method; 13] = [
+const OURS: [Method; 14] = [
     MEMBERS,
     MEMBERS_SINCE,
     LEAVE,
     ANNOUNCE,
+    SET_ADDRESSES,
     SETTINGS,
     TAKE_KEY,
     CERTIFY,
@@ -46,9 +47,6 @@ const OURS: [Method; 13] = [
 
 /// What is said of a state without a cluster.
 const UNFOUNDED: &str = "the cluster is not founded here";
-
-/// Addresses of one member's endpoint: one a family, and some to spare.
-const ADDRESSES_LIMIT: usize = 8;
 
 /// Largest question, in bytes.
 const QUESTION_LIMIT: usize = 4 << 10;
@@ -97,6 +95,13 @@ impl Serve for Rpc {
             return Box::pin(async move {
                 if let Err(error) = heartbeats::serve(&self.context, &self.heard, id, channel).await {
                     debug!(?caller, %error, "heartbeats ended");
+                }
+            });
+        }
+        if let (HINTS, Caller::Member(id, _)) = (method, caller) {
+            return Box::pin(async move {
+                if let Err(error) = net::hints::exchange::serve(&self.context.endpoint, id, channel).await {
+                    debug!(?caller, %error, "failed to exchange address hints");
                 }
             });
         }
@@ -161,8 +166,11 @@ impl Rpc {
                 Vec::new()
             }
             (ANNOUNCE, Caller::Member(id, _)) => {
-                announce(&self.context, id, serde_json::from_slice(&question)?).await?;
+                record::set_pods(&self.context, id, serde_json::from_slice(&question)?).await?;
                 Vec::new()
+            }
+            (SET_ADDRESSES, Caller::Member(id, _)) => {
+                serde_json::to_vec(&record::set(&self.context, id, serde_json::from_slice(&question)?).await?)?
             }
             (MEMBERS, _) => {
                 let view = self.teller.news(&self.context, serde_json::from_slice(&question)?).await?;
@@ -238,23 +246,4 @@ pub async fn settle(context: &Context, id: NodeId, settings: Settings) -> Result
         return Err(format!("the zone {:?} is no value of a label", set.zone).into());
     }
     context.write(vec![Guard::Unchanged(key, record.modified)], ops).await
-}
-
-/// Writes down where a member's pods' endpoint listens, where that is news.
-///
-/// # Errors
-/// Where there is no quorum, or the member is none.
-pub async fn announce(context: &Context, id: NodeId, pod_addresses: Vec<SocketAddr>) -> Result<(), Error> {
-    let view = context.view().await?;
-    let key = keys::member(id);
-    let record = view.get(&key).ok_or("no such member")?;
-    let member: Member = member::decode(record).ok_or("its record is unreadable")?;
-    if member.pod_addresses == pod_addresses {
-        return Ok(());
-    }
-    if pod_addresses.len() > ADDRESSES_LIMIT || pod_addresses.iter().any(|address| address.ip().is_unspecified()) {
-        return Err("these are no addresses that others could reach".into());
-    }
-    let guard = Guard::Unchanged(key.clone(), record.modified);
-    context.write(vec![guard], vec![member::put(key, &Member { pod_addresses, ..member })]).await
 }

@@ -15,6 +15,7 @@ use crate::{
     Caller, Channel, KeyFingerprint, Method, PeerTable, Protocol, Serve,
     admit::{self, Admission},
     callers::{allowed, opens},
+    hints::{Hints, Source},
     limit::PerKey,
     pulse::{Openers, stands_for},
     tls::{self, Credentials},
@@ -64,6 +65,7 @@ pub(crate) mod code {
 /// See the module.
 pub(crate) struct Acceptor {
     table: Arc<PeerTable>,
+    hints: Arc<Hints>,
     credentials: Arc<Credentials>,
     handlers: ArcSwap<HashMap<Protocol, Arc<dyn Serve>>>,
     admission: ArcSwapOption<admit::Gate>,
@@ -76,9 +78,10 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    pub(crate) fn new(table: Arc<PeerTable>, credentials: Arc<Credentials>) -> Self {
+    pub(crate) fn new(table: Arc<PeerTable>, hints: Arc<Hints>, credentials: Arc<Credentials>) -> Self {
         Self {
             table,
+            hints,
             credentials,
             handlers: ArcSwap::default(),
             admission: ArcSwapOption::empty(),
@@ -209,6 +212,9 @@ impl Acceptor {
                 return connection.close(code::REFUSED, b"not a member in a role for this");
             }
             if granted == 0 {
+                if let Caller::Member(node, _) = caller {
+                    self.hints.add(node, Source::Observed, &[connection.remote_address()]);
+                }
                 connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW));
             }
             // Twice what is in use, before it is all in use.

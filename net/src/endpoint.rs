@@ -1,16 +1,27 @@
 //! The control endpoint: one UDP socket, over which this node dials members and serves them. Main type: [`Endpoint`].
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{FutureExt, future::BoxFuture};
 use quinn::VarInt;
-use tokio::{runtime::Handle, sync::watch, task::JoinHandle, time::timeout};
+use tokio::{
+    runtime::Handle,
+    sync::{broadcast, watch},
+    task::JoinHandle,
+    time::timeout,
+};
 
 use crate::{
     Channel, Dial, DialError, Identity, KeyFingerprint, Method, NodeId, PeerTable, Protocol, Serve,
     accept::Acceptor,
     admit::Admission,
     driver::Driver,
+    hints::{Hints, Source, discovery::Announcement},
     pool::{Pool, Traffic},
     socket::{Adapter, Datagrams, sifted::Sifted, udp::Udp},
     tls::{self, Credentials},
@@ -26,6 +37,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the kernel keeps for the socket each way, in bytes: a moment of a thousand members.
 const SOCKET_BUFFER: usize = 4 << 20;
+
+/// Announcements that may wait to be verified. Older ones are dropped; their senders repeat them.
+const ANNOUNCEMENTS: usize = 64;
 
 /// What an endpoint needs to know.
 #[derive(Clone, Debug)]
@@ -63,6 +77,8 @@ struct Shared {
     endpoint: quinn::Endpoint,
     pool: Arc<Pool>,
     acceptor: Arc<Acceptor>,
+    hints: Arc<Hints>,
+    announcements: broadcast::Sender<(Announcement, IpAddr)>,
     tasks: [JoinHandle<()>; 2],
 }
 
@@ -108,21 +124,29 @@ impl Endpoint {
         let credentials = Credentials::new(vec![config.certificate, config.authority], config.identity.key())?;
         let mut server = quinn::ServerConfig::with_crypto(Arc::new(tls::server(credentials.clone(), tls::CONTROL)?));
         server.transport_config(transport::accepting());
-        let acceptor = Arc::new(Acceptor::new(config.peers.clone(), credentials.clone()));
-        let pulses = acceptor.clone();
+        let hints = Hints::new(config.peers.clone());
+        let acceptor = Arc::new(Acceptor::new(config.peers.clone(), hints.clone(), credentials.clone()));
+        let announcements = broadcast::Sender::new(ANNOUNCEMENTS);
+        let (pulses, announced) = (acceptor.clone(), announcements.clone());
+        let on_datagram = move |datagram: &[u8], source: SocketAddr| match Announcement::parse(datagram) {
+            Some(announcement) => drop(announced.send((announcement, source.ip()))),
+            None => pulses.pulse(datagram),
+        };
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             transport::endpoint_config(&config.identity),
             Some(server),
-            Sifted::new(socket.clone(), move |datagram| pulses.pulse(datagram)),
+            Sifted::new(socket.clone(), on_datagram),
             Arc::new(Driver(Handle::current())),
         )
         .map_err(EndpointError::Socket)?;
-        let pool = Arc::new(Pool::new(endpoint.clone(), socket, config.peers.clone(), credentials.clone()));
+        let pool =
+            Arc::new(Pool::new(endpoint.clone(), socket, config.peers.clone(), hints.clone(), credentials.clone()));
         let tasks = [
             tokio::spawn(acceptor.clone().run(endpoint.clone())),
-            tokio::spawn(sweep_on_change(config.peers, pool.clone())),
+            tokio::spawn(follow_members(config.peers, pool.clone(), hints.clone())),
         ];
-        let shared = Shared { identity: config.identity, credentials, endpoint, pool, acceptor, tasks };
+        let shared =
+            Shared { identity: config.identity, credentials, endpoint, pool, acceptor, hints, announcements, tasks };
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -180,6 +204,30 @@ impl Endpoint {
         self.shared.acceptor.certified_strangers.subscribe()
     }
 
+    /// Addresses that are dialed in addition to the members' recorded ones.
+    pub fn hints(&self) -> &Hints {
+        &self.shared.hints
+    }
+
+    /// Unverified announcements from the local subnet, each with its source.
+    pub(crate) fn announcements(&self) -> broadcast::Receiver<(Announcement, IpAddr)> {
+        self.shared.announcements.subscribe()
+    }
+
+    /// Closes this node's connections to a member, except those to these addresses. The next call dials again, and does not
+    /// have to wait for the idle timeout of a connection to an address that the member has left.
+    pub fn disconnect_except(&self, member: NodeId, addresses: &[SocketAddr]) {
+        self.shared.pool.disconnect_except(member, addresses);
+    }
+
+    /// Dials each address and checks that the member proves its key there.
+    ///
+    /// # Errors
+    /// The first address that fails, with the reason; or if this is called too often for the member.
+    pub async fn verify_addresses(&self, member: NodeId, addresses: &[SocketAddr]) -> Result<(), String> {
+        self.shared.pool.verify(member, addresses).await
+    }
+
     /// Tells all peers goodbye and ends all exchanges. The endpoint is then of no more use.
     pub async fn close(&self) {
         self.shared.stop();
@@ -197,10 +245,23 @@ impl Dial for Endpoint {
     }
 }
 
-async fn sweep_on_change(peers: Arc<PeerTable>, pool: Arc<Pool>) {
-    let mut changes = peers.changes();
-    while changes.changed().await.is_ok() {
-        pool.sweep();
+/// Drops the connections to members that were removed, and to addresses that a member's record no longer has.
+fn follow_members(peers: Arc<PeerTable>, pool: Arc<Pool>, hints: Arc<Hints>) -> impl Future<Output = ()> {
+    let (mut changes, mut before) = (peers.changes(), peers.load());
+    async move {
+        while changes.changed().await.is_ok() {
+            pool.sweep();
+            hints.sweep();
+            let now = peers.load();
+            for (old, new) in now.moved_since(&before) {
+                // A record without addresses says nothing about where the member is.
+                if !new.addresses.is_empty() {
+                    pool.disconnect_except(new.id, &new.addresses);
+                }
+                hints.add(new.id, Source::Previous, &old.addresses);
+            }
+            before = now;
+        }
     }
 }
 

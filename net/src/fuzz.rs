@@ -33,3 +33,9 @@ pub fn note(bytes: &[u8]) -> bool {
 pub fn note_of(voters: Vec<std::net::SocketAddr>) -> Vec<u8> {
     dataplane::handover::bytes(dataplane::handover::Note::Voters(voters))
 }
+
+/// A datagram from the local subnet. Returns whether it is a valid announcement of a made-up member.
+pub fn announcement(bytes: &[u8]) -> bool {
+    let (key, source) = (crate::KeyFingerprint([1; 32]), std::net::Ipv4Addr::new(192, 0, 2, 1).into());
+    crate::hints::discovery::Announcement::parse(bytes).is_some_and(|one| one.verify("c", key, source).is_some())
+}

@@ -19,6 +19,8 @@ pub mod endpoint;
 #[doc(hidden)]
 pub mod fuzz;
 pub mod gossip;
+pub mod hints;
+pub mod host;
 pub mod icmp;
 pub mod id;
 pub mod identity;

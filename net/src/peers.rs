@@ -10,7 +10,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use imbl::{HashMap, OrdMap};
+use imbl::{HashMap, OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -106,6 +106,16 @@ impl Peers {
     /// Whether this key belonged to a member that was removed.
     pub fn is_removed_key(&self, key: &KeyFingerprint) -> bool {
         self.removed_keys.contains(key)
+    }
+
+    /// The old and the new entry of each member whose addresses differ from those in `before`.
+    pub(crate) fn moved_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (&'a Peer, &'a Peer)> {
+        before.members.diff(&self.members).filter_map(|change| match change {
+            DiffItem::Update { old: (_, old), new: (_, new) } if old.addresses != new.addresses => {
+                Some((&**old, &**new))
+            }
+            _ => None,
+        })
     }
 
     /// The members after an update.

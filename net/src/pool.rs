@@ -11,12 +11,13 @@ use parking_lot::Mutex;
 use quinn::{AsyncUdpSocket, Connection, VarInt, udp::Transmit};
 use tokio::{
     sync::watch,
-    time::{sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use crate::{
     Channel, DialError, Method, NodeId, Peer, PeerTable, Protocol, Role,
     accept::code,
+    hints::{Hints, canonical},
     pulse::{Sealer, Spared},
     tls::{self, Credentials, Expect},
     transport,
@@ -27,6 +28,12 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(150);
 
 /// One address answers within so long, or is given up. A live peer in reach needs one round trip.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Most addresses that one dial tries, however often the hints change meanwhile.
+const ATTEMPTS_MAX: usize = 16;
+
+/// Shortest time between two verifications of one member's addresses, which the member chooses freely.
+const VERIFY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A peer that grants no stream for so long is treated as unreachable.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,7 +53,10 @@ pub(crate) struct Pool {
     endpoint: quinn::Endpoint,
     socket: Arc<dyn AsyncUdpSocket>,
     table: Arc<PeerTable>,
+    hints: Arc<Hints>,
     credentials: Arc<Credentials>,
+    /// Members whose addresses were verified within [`VERIFY_INTERVAL`].
+    verified: Mutex<HashMap<NodeId, Instant>>,
     /// At most one entry per member and protocol; entries of former members are swept.
     slots: Mutex<HashMap<(NodeId, Protocol), Dialing>>,
     /// The member that told this node that it was removed.
@@ -66,10 +76,11 @@ impl Pool {
         endpoint: quinn::Endpoint,
         socket: Arc<dyn AsyncUdpSocket>,
         table: Arc<PeerTable>,
+        hints: Arc<Hints>,
         credentials: Arc<Credentials>,
     ) -> Self {
-        let (slots, dismissed, heir, ended, spared) = Default::default();
-        Self { endpoint, socket, table, credentials, slots, dismissed, heir, ended, spared }
+        let (verified, slots, dismissed, heir, ended, spared) = Default::default();
+        Self { endpoint, socket, table, hints, credentials, verified, slots, dismissed, heir, ended, spared }
     }
 
     /// Bytes of the connections that this node opened, both ways: each connection is counted at one end.
@@ -136,6 +147,40 @@ impl Pool {
         });
     }
 
+    /// Closes the connections to a member, except those to these addresses.
+    pub(crate) fn disconnect_except(&self, member: NodeId, addresses: &[SocketAddr]) {
+        let slots = self.slots.lock();
+        let of_member = slots.iter().filter(|((node, _), _)| *node == member);
+        for dialed in of_member.filter_map(|(_, slot)| slot.peek()?.as_ref().ok()) {
+            if !addresses.contains(&canonical(dialed.connection.remote_address())) {
+                dialed.connection.close(VarInt::from_u32(0), b"address changed");
+            }
+        }
+    }
+
+    /// Checks that a member proves its key at each of these addresses.
+    pub(crate) async fn verify(&self, member: NodeId, addresses: &[SocketAddr]) -> Result<(), String> {
+        if addresses.is_empty() {
+            return Ok(());
+        }
+        let key = self.table.load().get(member).ok_or("it is not a member")?.key;
+        {
+            let mut verified = self.verified.lock();
+            verified.retain(|_, at| at.elapsed() < VERIFY_INTERVAL);
+            if verified.contains_key(&member) {
+                return Err("too many attempts".into());
+            }
+            verified.insert(member, Instant::now());
+        }
+        let config = client_config(self.credentials.clone(), Protocol::Rpc, Expect::Key(key));
+        let config = config.map_err(|error| error.to_string())?;
+        for address in addresses {
+            let connected = connect(&self.endpoint, &config, *address).await;
+            connected.map_err(|reason| format!("{address}: {reason}"))?.close(VarInt::from_u32(0), b"verified");
+        }
+        Ok(())
+    }
+
     async fn connection(&self, to: NodeId, protocol: Protocol) -> Result<Connection, DialError> {
         let peer = self.table.load().get(to).cloned().ok_or(DialError::Unknown(to))?;
         let dialing = {
@@ -166,11 +211,11 @@ impl Pool {
         let config = client_config(self.credentials.clone(), protocol, expect);
         let endpoint = self.endpoint.clone();
         let (table, heir, dismissed) = (self.table.clone(), self.heir.clone(), self.dismissed.clone());
-        let ended = self.ended.clone();
+        let (ended, hints) = (self.ended.clone(), self.hints.clone());
         let dialing = async move {
             let unreachable = |reason| DialError::Unreachable { node: peer.id, reason };
             let config = config.map_err(|error| unreachable(error.to_string()))?;
-            let connection = connect_any(&endpoint, &config, &peer.addresses).await.map_err(unreachable)?;
+            let connection = connect_member(&endpoint, &config, &table, &hints, peer.id).await.map_err(unreachable)?;
             let (closed, id) = (connection.clone(), peer.id);
             tokio::spawn(async move {
                 let end = closed.closed().await;
@@ -219,6 +264,50 @@ pub(crate) fn client_config(
     let mut config = quinn::ClientConfig::new(Arc::new(tls::client(credentials, protocol, expect)?));
     config.transport_config(transport::dialing());
     Ok(config)
+}
+
+/// Like [`connect_any`] for a member's recorded addresses and then its hints. An address that is learned during the dial is
+/// tried too, so a caller does not wait for the old address to time out.
+async fn connect_member(
+    endpoint: &quinn::Endpoint,
+    config: &quinn::ClientConfig,
+    table: &PeerTable,
+    hints: &Hints,
+    member: NodeId,
+) -> Result<Connection, String> {
+    let (mut new_records, mut new_hints) = (table.changes(), hints.changes());
+    let (mut attempts, mut tried, mut reasons) = (FuturesUnordered::new(), Vec::new(), Vec::new());
+    let mut next_start = Instant::now();
+    loop {
+        let recorded = table.load().get(member).map(|peer| peer.addresses.clone()).unwrap_or_default();
+        for address in recorded.iter().copied().chain(hints.of(member)) {
+            if tried.len() < ATTEMPTS_MAX && !tried.contains(&address) {
+                tried.push(address);
+                let start = next_start.max(Instant::now());
+                next_start = start + NEXT_ADDRESS_AFTER;
+                attempts.push(async move {
+                    sleep_until(start).await;
+                    (address, connect(endpoint, config, address).await)
+                });
+            }
+        }
+        tokio::select! {
+            biased;
+            outcome = attempts.next() => match outcome {
+                Some((address, Ok(connection))) => {
+                    if recorded.contains(&address) {
+                        hints.clear(member);
+                    }
+                    return Ok(connection);
+                }
+                Some((address, Err(reason))) => reasons.push(format!("{address}: {reason}")),
+                None if reasons.is_empty() => return Err("it has no address".into()),
+                None => return Err(reasons.join("; ")),
+            },
+            Ok(()) = new_records.changed() => {}
+            Ok(()) = new_hints.changed() => {}
+        }
+    }
 }
 
 /// Tries the addresses in their order, each a little after the one before; the first to answer wins.

@@ -17,11 +17,10 @@ use net::dataplane::wire::ObjectRef;
 use net::dataplane::{NodeFacts, ObjectKind, Order, PeerFacts, Report};
 use net::pod::{is_spoken, packet_size};
 use net::services::Pools;
-use net::{Dial, Protocol};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::{Instant, timeout, timeout_at};
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::host_ports::host_ports;
 use super::launch::LaunchError;
@@ -30,8 +29,6 @@ use super::{Settings, launch};
 use crate::context::Context;
 use crate::feed::{Feed, dns_addresses};
 use crate::routes::{Published, changes};
-use crate::rpc;
-use net::calls::ANNOUNCE;
 use node_api::informer::{Changes, Key};
 use node_api::{Api, Face, Informer, Object};
 use supervisor::{Error, Next, Rules, Work};
@@ -41,9 +38,6 @@ const RETELL: Duration = Duration::from_secs(1200);
 
 /// How long the orders of one change may take: the data plane reads them as they come.
 const ORDER_LIMIT: Duration = Duration::from_secs(10);
-
-/// How long announcing may take.
-const ANNOUNCE_LIMIT: Duration = Duration::from_secs(15);
 
 /// How the host treats [`Feeder`].
 pub fn rules() -> Rules<()> {
@@ -96,8 +90,7 @@ impl Feeder {
     /// One connection, from greeting to retelling.
     async fn feed(&self) -> Result<Next, Error> {
         let mut members = self.context.feed.subscribe();
-        let known = members.wait_for(Option::is_some).await?.clone().ok_or("no members are known")?;
-        self.announce(&known).await;
+        members.wait_for(Option::is_some).await?;
         let link = launch::connected(&self.settings()).await;
         self.tell_trouble(link.as_ref().err());
         let link = link?;
@@ -261,33 +254,6 @@ impl Feeder {
             listen: self.context.config.pods_listen,
             mtu: self.mtu,
         })
-    }
-
-    /// Has it written down where this node's pods' endpoint listens, where that is news. Until then others try the usual port.
-    async fn announce(&self, feed: &Feed) {
-        let addresses = self.context.config.pod_addresses();
-        let own = feed.member(self.context.id());
-        if own.is_none_or(|own| own.pod_addresses == addresses) {
-            return;
-        }
-        let voters = feed.members.iter().filter(|member| member.role == membership::Role::Voter);
-        for voter in voters {
-            match timeout(ANNOUNCE_LIMIT, self.announce_to(voter, &addresses)).await {
-                Ok(Ok(())) => return,
-                Ok(Err(error)) => debug!(%error, voter = voter.name, "the pods' endpoint was not announced"),
-                Err(_) => debug!(voter = voter.name, "the pods' endpoint was not announced: no answer"),
-            }
-        }
-    }
-
-    async fn announce_to(&self, voter: &Member, addresses: &[std::net::SocketAddr]) -> Result<(), Error> {
-        if voter.id == self.context.id() {
-            return rpc::announce(&self.context, voter.id, addresses.to_vec()).await;
-        }
-        let mut channel = self.context.endpoint.open(voter.id, Protocol::Rpc, ANNOUNCE).await?;
-        channel.send(&serde_json::to_vec(addresses)?).await?;
-        channel.finish().await?;
-        channel.receive().await?.map(drop).ok_or_else(|| "it was refused".into())
     }
 }
 

@@ -255,17 +255,23 @@ fn note_cluster(kubelet: &KubeletContext, cluster: &Membership) {
     let mut facts = kubelet.facts.write();
     let mut changed = (**facts).clone();
     (changed.cluster_domain, changed.cluster_dns) = (cluster.domain.clone(), cluster.dns.clone());
-    for address in &cluster.registration.addresses {
-        if changed.addresses.iter().all(|known| known.is_ipv4() != address.is_ipv4()) {
-            changed.addresses.push(*address);
+    let mut addresses: Vec<IpAddr> = Vec::new();
+    for address in cluster.registration.addresses.iter().chain(&changed.addresses) {
+        if addresses.iter().all(|known| known.is_ipv4() != address.is_ipv4()) {
+            addresses.push(*address);
         }
     }
+    let moved = std::mem::replace(&mut changed.addresses, addresses) != changed.addresses;
     if changed.config != config {
         info!(?config, "the settings of all kubelets are others now");
         changed.config = config;
     }
     *facts = Arc::new(changed);
     drop(facts);
+    if moved {
+        // Their status has the node's address as `hostIP`, and as `podIP` with host networking.
+        kubelet.pods.list().iter().for_each(|pod| kubelet.wake(api::meta::uid(pod)));
+    }
     for why in wrong {
         let message = format!("ConfigMap kube-system/{}: {why}", config::NAME);
         warn!(message, "a setting of all kubelets is not used");

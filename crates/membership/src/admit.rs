@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use ipnet::IpNet;
 use store::{Body, Command, Guard, Op, RequestId, View};
 
+use crate::addresses::{self, AddressError, Addresses};
 use crate::id::{KeyFingerprint, NodeId, Role};
 use crate::member::{Cluster, Member, VoterPreference, cluster, member, members, put};
 use crate::token::{TokenRecord, tokens};
@@ -81,6 +82,9 @@ pub enum Refused {
     /// A worker would take the place of a member that may vote.
     #[error("the token makes workers, and {0} may vote: take a token of `mesh token create` without --worker")]
     WorkerOnly(String),
+    /// A worker would get an address that is not its own.
+    #[error(transparent)]
+    Address(AddressError),
     /// The id or key belonged to a removed member.
     #[error("node {0} was removed")]
     Removed(NodeId),
@@ -97,7 +101,7 @@ pub enum Refused {
 /// # Errors
 /// [`Refused`] says why, for the person who asked.
 pub fn admit(view: &View, candidate: &Candidate, now: i64, request: RequestId) -> Result<Admission, Refused> {
-    cluster(view).ok_or(Refused::NotReady)?;
+    let cluster = cluster(view).ok_or(Refused::NotReady)?;
     if let Some(known) = member(view, candidate.id).filter(|known| known.key == candidate.key) {
         return Ok(Admission::Already(known));
     }
@@ -110,6 +114,14 @@ pub fn admit(view: &View, candidate: &Candidate, now: i64, request: RequestId) -
     }
     let voter = token.grants(candidate.voter);
     let member = Member { voter, ..new_member(view, &members, candidate)? };
+    // The holder of any other token can become a voter, and with that sign any certificate.
+    if token.worker {
+        let others: Vec<_> = members.iter().filter(|other| retired.is_none_or(|old| old.id != other.id)).collect();
+        let pod_ranges = ranges::pools(view).into_iter().map(|pool| pool.range);
+        let reserved: Vec<_> = pod_ranges.chain(cluster.service_ranges).collect();
+        let newcomer = Addresses::default().apply_to(&member);
+        addresses::validate(&newcomer, &Addresses::of(&member), &others, &reserved).map_err(Refused::Address)?;
+    }
     let mut guards = vec![Guard::Absent(keys::member(candidate.id)), token_guard(view, &token)];
     let mut ops = Vec::new();
     if let Some(old) = retired {

@@ -3,6 +3,7 @@
 //! Pure: builds [`store::Command`]s from a [`store::View`] and plans quorum changes; time and randomness are
 //! arguments. What is stored under `mesh/` is defined here and nowhere else (**fixed early**).
 
+pub mod addresses;
 mod admit;
 pub mod audit;
 pub mod features;

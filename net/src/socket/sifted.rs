@@ -16,8 +16,8 @@ use quinn::{
 
 use crate::cipher::is_quic;
 
-/// Takes what is not QUIC's; must be quick.
-type Other = Box<dyn Fn(&[u8]) + Send + Sync>;
+/// Takes a datagram that is not QUIC's, with its source; must be quick.
+type Other = Box<dyn Fn(&[u8], SocketAddr) + Send + Sync>;
 
 /// See the module.
 pub(crate) struct Sifted {
@@ -27,13 +27,16 @@ pub(crate) struct Sifted {
 
 impl Sifted {
     /// Over this socket.
-    pub(crate) fn new(socket: Arc<dyn AsyncUdpSocket>, other: impl Fn(&[u8]) + Send + Sync + 'static) -> Arc<Self> {
+    pub(crate) fn new(
+        socket: Arc<dyn AsyncUdpSocket>,
+        other: impl Fn(&[u8], SocketAddr) + Send + Sync + 'static,
+    ) -> Arc<Self> {
         Arc::new(Self { socket, other: Box::new(other) })
     }
 }
 
 /// Takes out of what the kernel joined all that is not QUIC's; tells how many bytes are left, which stand at the beginning.
-fn sift(datagrams: &mut [u8], stride: usize, other: &Other) -> usize {
+fn sift(datagrams: &mut [u8], stride: usize, other: impl Fn(&[u8])) -> usize {
     let mut kept = 0;
     for start in (0..datagrams.len()).step_by(stride.max(1)) {
         let end = datagrams.len().min(start + stride.max(1));
@@ -70,7 +73,7 @@ impl AsyncUdpSocket for Sifted {
     ) -> Poll<io::Result<usize>> {
         let count = ready!(self.socket.poll_recv(context, buffers, meta))?;
         for (buffer, meta) in buffers.iter_mut().zip(meta).take(count) {
-            meta.len = sift(&mut buffer[..meta.len], meta.stride, &self.other);
+            meta.len = sift(&mut buffer[..meta.len], meta.stride, |datagram| (self.other)(datagram, meta.addr));
         }
         Poll::Ready(Ok(count))
     }
@@ -102,11 +105,11 @@ mod tests {
     fn check(datagrams: &str, stride: usize, kept: &str, others: &[&str]) {
         let taken = Arc::new(Mutex::new(Vec::new()));
         let taker = taken.clone();
-        let other: Other = Box::new(move |one| taker.lock().unwrap().push(String::from_utf8_lossy(one).into_owned()));
+        let other = move |one: &[u8]| taker.lock().unwrap().push(String::from_utf8_lossy(one).into_owned());
         let code = |letter: u8| if letter.is_ascii_lowercase() { letter - b'a' } else { letter };
         let letter = |code: u8| if code < 0x40 { code + b'a' } else { code };
         let mut bytes: Vec<u8> = datagrams.bytes().map(code).collect();
-        let left = sift(&mut bytes, stride, &other);
+        let left = sift(&mut bytes, stride, other);
         assert_eq!(bytes[..left].iter().copied().map(letter).collect::<Vec<_>>(), kept.as_bytes(), "{datagrams}");
         let taken: Vec<String> =
             taken.lock().unwrap().iter().map(|one| one.bytes().map(letter).map(char::from).collect()).collect();

@@ -179,3 +179,19 @@ fn the_right_to_vote_is_the_tokens_whatever_the_node_wishes() {
     assert_eq!(world.admit(&replacing), Err(Refused::WorkerOnly("n10".into())));
     assert!(world.admit(&Candidate { name: "n13".into(), ..replacing }).is_ok(), "a worker takes a worker's place");
 }
+
+#[test]
+fn a_worker_cannot_join_with_the_address_of_another_member_or_a_service() {
+    let mut world = World::new();
+    let worker = |id, name: &str, address: &str| Candidate {
+        token_id: "worker".into(),
+        addresses: vec![address.parse().unwrap()],
+        ..candidate(id, name)
+    };
+    world.admit(&worker(2, "n2", "10.0.0.2:7443")).unwrap();
+    let taken = world.admit(&worker(3, "n3", "10.0.0.2:7000"));
+    assert!(matches!(taken, Err(Refused::Address(AddressError::Taken(..)))), "{taken:?}");
+    let service = world.admit(&worker(3, "n3", "10.43.0.1:7443"));
+    assert!(matches!(service, Err(Refused::Address(AddressError::Reserved(..)))), "{service:?}");
+    world.admit(&Candidate { replace: true, ..worker(3, "n2", "10.0.0.2:7443") }).unwrap();
+}

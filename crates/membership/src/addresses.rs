@@ -1,0 +1,169 @@
+//! The addresses in a member's record, and the rules for changing them.
+//!
+//! A member's addresses end up in its kubelet's serving certificate and in the `kubernetes` Service, so a member that does
+//! not vote may not record another member's address or one of the cluster's own ranges.
+
+use std::net::{IpAddr, SocketAddr};
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use crate::{Member, Role};
+
+/// Most addresses of one endpoint: one per family, and some to spare.
+pub const ADDRESSES_MAX: usize = 8;
+
+/// Where a member's three endpoints can be reached. Sent between members as JSON, which may gain fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Addresses {
+    /// The control endpoint (UDP).
+    pub control: Vec<SocketAddr>,
+    /// The API endpoint (TCP).
+    pub api: Vec<SocketAddr>,
+    /// The overlay's endpoint (UDP).
+    pub pods: Vec<SocketAddr>,
+}
+
+impl Addresses {
+    /// The addresses in a member's record.
+    pub fn of(member: &Member) -> Self {
+        Self {
+            control: member.addresses.clone(),
+            api: member.api_addresses.clone(),
+            pods: member.pod_addresses.clone(),
+        }
+    }
+
+    /// The member's record with these addresses.
+    pub fn apply_to(self, member: &Member) -> Member {
+        Member { addresses: self.control, api_addresses: self.api, pod_addresses: self.pods, ..member.clone() }
+    }
+
+    /// These addresses without the IPs that `wanted` no longer has.
+    ///
+    /// A member whose new address is still recorded for another one releases its old address this way. Two members that
+    /// swapped addresses would otherwise wait for each other forever.
+    pub fn retained_in(&self, wanted: &Self) -> Self {
+        let retain = |old: &[SocketAddr], new| old.iter().copied().filter(|one| has_ip(new, one.ip())).collect();
+        Self {
+            control: retain(&self.control, &wanted.control),
+            api: retain(&self.api, &wanted.api),
+            pods: retain(&self.pods, &wanted.pods),
+        }
+    }
+}
+
+/// Why an address is rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    /// More than [`ADDRESSES_MAX`] for one endpoint.
+    #[error("an endpoint can have at most {ADDRESSES_MAX} addresses")]
+    TooMany,
+    /// Unspecified, link-local, multicast, broadcast, or without a port.
+    #[error("{0} is not a unicast address that other nodes can reach: set another with --advertise")]
+    NotUnicast(SocketAddr),
+    /// Loopback, in a cluster that spans machines.
+    #[error("{0} is a loopback address, which other nodes cannot reach: set another with --advertise")]
+    Loopback(IpAddr),
+    /// Inside a pod or Service range.
+    #[error("{0} is in {1}, which the cluster uses for pods or Services: set another address with --advertise")]
+    Reserved(IpAddr, IpNet),
+    /// In another member's record.
+    #[error(
+        "{0} is the address of node {1}: if that node has moved, start it so that it records its new address; if it is \
+         permanently gone, run `mesh remove {1}`"
+    )]
+    Taken(IpAddr, String),
+}
+
+/// Which addresses a member of this cluster can have at all.
+#[derive(Clone, Copy, Debug)]
+pub struct AddressPolicy<'a> {
+    /// The pod and Service ranges.
+    pub reserved: &'a [IpNet],
+    /// Whether the cluster itself runs on loopback addresses.
+    pub allow_loopback: bool,
+}
+
+impl AddressPolicy<'_> {
+    /// Checks one address.
+    ///
+    /// # Errors
+    /// If no member can have it.
+    pub fn check(&self, address: SocketAddr) -> Result<(), AddressError> {
+        // `::ffff:10.43.0.1` reaches the same host as `10.43.0.1`.
+        let ip = address.ip().to_canonical();
+        let is_special = match ip {
+            IpAddr::V4(ip) => ip.octets()[0] == 0 || ip.is_link_local() || ip.is_broadcast(),
+            IpAddr::V6(ip) => ip.is_unspecified() || ip.is_unicast_link_local(),
+        };
+        if is_special || ip.is_multicast() || address.port() == 0 {
+            return Err(AddressError::NotUnicast(address));
+        }
+        if ip.is_loopback() && !self.allow_loopback {
+            return Err(AddressError::Loopback(ip));
+        }
+        let range = self.reserved.iter().find(|range| range.contains(&ip));
+        range.map_or(Ok(()), |range| Err(AddressError::Reserved(ip, *range)))
+    }
+}
+
+/// Checks that `member` may replace its recorded addresses by `wanted`. `others` are all other members.
+///
+/// An IP that the endpoint already has is not checked again. A voter may take an address that is still recorded for
+/// another member, because it holds the cluster's keys anyway and quorum may depend on it.
+///
+/// # Errors
+/// The first address that is rejected.
+pub fn validate(
+    member: &Member,
+    wanted: &Addresses,
+    others: &[&Member],
+    reserved: &[IpNet],
+) -> Result<(), AddressError> {
+    let is_on_loopback = |one: &Member| one.role == Role::Voter && one.addresses.iter().any(is_loopback);
+    let on_loopback = others.is_empty() || is_on_loopback(member) || others.iter().any(|one| is_on_loopback(one));
+    let endpoints = [
+        (&member.addresses, &wanted.control, on_loopback),
+        // `--api-listen 127.0.0.1:6443` keeps a node's API private in any cluster.
+        (&member.api_addresses, &wanted.api, true),
+        (&member.pod_addresses, &wanted.pods, on_loopback),
+    ];
+    for (recorded, wanted, allow_loopback) in endpoints {
+        if wanted.len() > ADDRESSES_MAX {
+            return Err(AddressError::TooMany);
+        }
+        // A member that shares a machine or a NAT gateway with another one may use its control IP for all endpoints.
+        let is_own = |ip| has_ip(recorded, ip) || has_ip(&member.addresses, ip);
+        for address in wanted.iter().filter(|address| address.port() == 0 || !is_own(address.ip())) {
+            AddressPolicy { reserved, allow_loopback }.check(*address)?;
+            let holder = others.iter().find(|other| holds(other, address.ip()));
+            if let Some(holder) = holder.filter(|_| member.role != Role::Voter && !is_loopback(address)) {
+                return Err(AddressError::Taken(address.ip(), holder.name.clone()));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The control addresses at which the member must prove its key before they are recorded.
+pub fn needing_proof(member: &Member, wanted: &Addresses) -> Vec<SocketAddr> {
+    let is_new = |address: &SocketAddr| member.role != Role::Voter && !has_ip(&member.addresses, address.ip());
+    wanted.control.iter().copied().filter(is_new).collect()
+}
+
+fn is_loopback(address: &SocketAddr) -> bool {
+    address.ip().to_canonical().is_loopback()
+}
+
+fn holds(member: &Member, ip: IpAddr) -> bool {
+    [&member.addresses, &member.api_addresses, &member.pod_addresses].iter().any(|list| has_ip(list, ip))
+}
+
+fn has_ip(addresses: &[SocketAddr], ip: IpAddr) -> bool {
+    addresses.iter().any(|address| address.ip().to_canonical() == ip.to_canonical())
+}
+
+#[cfg(test)]
+mod tests;
