@@ -9,7 +9,15 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use crate::{config::Config, limits, log::LogStore, membership::Status, node::Inner, snapshot::Snapshots};
+use crate::{
+    config::Config,
+    limits,
+    log::LogStore,
+    membership::Status,
+    node::Inner,
+    reclaim::{self, Reclaim, Usage},
+    snapshot::Snapshots,
+};
 
 /// Between two looks. The log grows by this much time more than it need.
 const PERIOD: Duration = Duration::from_millis(200);
@@ -95,6 +103,7 @@ fn may_go(needs: &Needs) -> Option<u64> {
 pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) {
     let mut progress = inner.published.progress.subscribe();
     let mut pace = Pace::default();
+    let mut reclaim = Reclaim::default();
     let mut alarm = limits::Alarm::default();
     loop {
         tokio::select! {
@@ -102,15 +111,26 @@ pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) 
             Ok(()) = progress.changed() => clock::tick(PERIOD).await,
             () = clock::tick(PERIOD_AT_REST) => {}
         }
-        alarm.look(inner.published.view().bytes(), inner.config.state_limit_bytes);
-        let status = inner.status();
-        if pace.wants_snapshot(&inner.config, &status, &log, &snapshots)
+        let (status, view) = (inner.status(), inner.published.view());
+        alarm.look(view.bytes(), inner.config.state_limit_bytes);
+        log.reserve_for_snapshot(reclaim::snapshot_reserve(&view));
+        let usage = Usage {
+            is_full: log.is_full(),
+            last_applied: status.last_applied,
+            snapshot: status.snapshot,
+            state_bytes: view.bytes(),
+            appended: log.bytes_appended(),
+        };
+        // openraft ignores the trigger while a snapshot is being written.
+        if !snapshots.is_writing()
+            && (reclaim.wants_snapshot(usage) || pace.wants_snapshot(&inner.config, &status, &log, &snapshots))
             && let Err(fatal) = inner.raft.trigger().snapshot().await
         {
             warn!(error = %fatal, "snapshot not started");
             return;
         }
-        if let Some(last) = may_go(&needs(&inner, &status, &log)) {
+        let full = usage.is_full || reclaim.wants_purge(log.first(), status.snapshot);
+        if let Some(last) = may_go(&Needs { full, ..needs(&inner, &status, &log) }) {
             debug!(last, "the log may go up to here");
             if inner.raft.trigger().purge_log(last).await.is_err() {
                 return; // told of where the agreement ends
@@ -134,7 +154,7 @@ fn needs(inner: &Inner, status: &Status, log: &LogStore) -> Needs {
         sent: inner.sending.needed(),
         // Walks the log: only where something may go.
         starts: if status.snapshot >= first + kept { (start(FOR_LAGGARDS), start(FOR_RECEIVERS)) } else { (0, 0) },
-        full: log.is_full(),
+        full: false,
     }
 }
 

@@ -5,8 +5,13 @@ use std::time::Duration;
 use openraft::{Config as RaftConfig, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 
-/// Bytes of entries in one append request: a quarter of a frame, since the entry that crosses it is still sent.
-pub(crate) const APPEND_BYTES: usize = 4 << 20;
+/// Bytes of entries in one append request; the entry that crosses the limit is still sent. Requests are pipelined, so
+/// small ones cost no throughput, and a follower on a thin link acknowledges something every two seconds.
+pub(crate) const APPEND_BYTES: usize = 256 << 10;
+
+/// How long openraft waits for the reply to a heartbeat or a vote request, in milliseconds. It takes these deadlines from
+/// its heartbeat interval and its election timeout, which have no other effect while its clock is off.
+const REPLY_LIMIT_MILLIS: u64 = 10_000;
 
 /// Least usable [`Config::state_limit_bytes`]: a cluster's own objects take a few MiB.
 const LEAST_STATE_LIMIT: u64 = 16 << 20;
@@ -14,7 +19,7 @@ const LEAST_STATE_LIMIT: u64 = 16 << 20;
 /// Entries in one append request.
 const APPEND_ENTRIES: u64 = 1024;
 
-/// Timers and bounds. Times are of a monotonic clock.
+/// Timers and bounds. Timeouts are lower bounds: they grow with the measured round-trip and disk sync times.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
@@ -97,13 +102,20 @@ impl Config {
                 "state_limit_bytes: {given} is not usable: give {LEAST_STATE_LIMIT} or more"
             )));
         }
+        let (heartbeat, (least, most)) = (self.heartbeat, self.election_timeout);
+        if heartbeat.is_zero() || heartbeat >= least || least >= most {
+            return Err(ConfigError(format!(
+                "heartbeat ({heartbeat:?}) and the two values of election_timeout ({least:?}, {most:?}) must be above zero and \
+                 in increasing order"
+            )));
+        }
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let (least, most) = (milliseconds(self.election_timeout.0), milliseconds(self.election_timeout.1));
+        let reply_limit = REPLY_LIMIT_MILLIS.max(milliseconds(most).min(u64::from(u32::MAX)));
         let config = RaftConfig {
             cluster_name: "mesh".into(),
-            heartbeat_interval: milliseconds(self.heartbeat),
-            election_timeout_min: least,
-            election_timeout_max: most,
+            heartbeat_interval: reply_limit,
+            election_timeout_min: reply_limit + 1,
+            election_timeout_max: reply_limit + 2,
             enable_pre_vote: Some(true),
             // `elections` does what its clock is for.
             enable_tick: false,
@@ -134,5 +146,7 @@ mod tests {
         assert!(Config::default().raft().is_ok());
         let none = Config { state_limit_bytes: 0, ..Config::default() };
         assert!(none.raft().unwrap_err().to_string().contains("state_limit_bytes: 0"));
+        let slow = Config { heartbeat: Duration::from_secs(1), ..Config::default() };
+        assert!(slow.raft().unwrap_err().to_string().contains("heartbeat (1s)"));
     }
 }

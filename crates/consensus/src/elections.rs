@@ -8,17 +8,14 @@
 use std::{sync::Arc, time::Duration};
 
 use net::{NodeId, Protocol};
-use openraft::{
-    Instant as _, ServerState, async_runtime::watch::WatchReceiver, errors::Fatal, metrics::RaftServerMetrics,
-};
+use openraft::{ServerState, async_runtime::watch::WatchReceiver, errors::Fatal, metrics::RaftServerMetrics};
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    config::Config,
     node::Inner,
     pacemaker::{Beat, Pacemaker},
-    pulse::{CALL_PERIOD, WORD_LASTS},
+    pulse::CALL_PERIOD,
     runtime::ThreadRng,
     types::TypeConfig,
     wire,
@@ -55,18 +52,20 @@ struct Clock {
     inner: Arc<Inner>,
     state: ServerState,
     term: u64,
+    /// The leader, or the candidate that this node voted for.
+    voted_for: NodeId,
+    /// The last term in which this node knew a leader, or the term in which it started.
+    last_led_term: Option<u64>,
     /// The other voters.
     others: Vec<NodeId>,
-    /// When this node started: of leaders from before no lease is left.
-    since: Instant,
     /// When it calls next as a leader, to hear whether its pulses arrive.
     next_call: Option<Instant>,
     /// While it leads and they do.
     pacemaker: Option<Pacemaker>,
     /// It does not campaign again before.
     next: Option<Instant>,
-    /// How long it waits beyond a lease where nobody was elected.
-    draw: Duration,
+    /// Between 0 and 1, drawn for each campaign so that retries do not collide.
+    jitter: f64,
 }
 
 impl Clock {
@@ -74,18 +73,27 @@ impl Clock {
         Self {
             state: ServerState::default(),
             term: 0,
+            voted_for: inner.id,
+            last_led_term: None,
             others: Vec::new(),
-            since: Instant::now(),
             next_call: None,
             pacemaker: None,
             next: None,
-            draw: draw(&inner.config),
+            jitter: ThreadRng.random(),
             inner,
         }
     }
 
     fn see(&mut self, now: &RaftServerMetrics<TypeConfig>) {
+        if now.state == ServerState::Leader && self.state != ServerState::Leader {
+            // The votes are a quorum's reply, however long the election took.
+            self.inner.contact.heard();
+        }
         (self.state, self.term) = (now.state, now.vote.leader_id.term);
+        self.voted_for = NodeId(wire::Vote::from(now.vote).node);
+        if now.vote.committed || self.last_led_term.is_none_or(|term| term == 0) {
+            self.last_led_term = Some(self.term);
+        }
         self.pacemaker = None;
         let voters = now.membership_config.membership().voter_ids();
         self.others = voters.filter(|id| *id != self.inner.id).collect();
@@ -94,13 +102,14 @@ impl Clock {
     /// Shows that this node leads; tells for how long that is enough.
     async fn lead(&mut self) -> Result<Duration, Ended> {
         let (inner, term, period) = (&self.inner, self.term, self.inner.config.heartbeat);
-        if inner.pulses.has_resigned(term) || is_silent(inner.contact.age(&inner.raft), &inner.config) {
+        if inner.pulses.has_resigned(term) || self.must_pause() {
             self.pacemaker = None;
             return Ok(period);
         }
         let is_due = self.next_call.is_none_or(|at| at <= Instant::now());
         let heard_until = inner.pulses.arrive_until(&self.others);
-        if is_due && heard_until.is_none() {
+        // Only one call per follower is in flight, so on a long path calls alone are too far apart.
+        if heard_until.is_none() {
             self.others.iter().for_each(|id| _ = inner.dial.pulse(*id, Protocol::Raft, term));
         }
         if is_due {
@@ -113,6 +122,14 @@ impl Clock {
         Ok(heard_until.map_or(period, |until| until.min(self.next_call.unwrap_or(until)) - Instant::now()))
     }
 
+    /// Whether this leader should stop its heartbeats for now; see [`is_paused`].
+    fn must_pause(&self) -> bool {
+        let Inner { config, timers, contact, raft, .. } = &*self.inner;
+        // Long enough for an idle follower's lease, its turn and a pre-vote.
+        let pause = config.lease_at_rest() + config.lease() + timers.round_trip(&self.others) * 6;
+        is_paused(contact.age(raft), self.inner.quorum_timeout(), pause)
+    }
+
     fn keep_pulsing(&mut self, arrive: bool) {
         let running = self.pacemaker.take();
         let start = || Pacemaker::start(&self.inner, Beat { term: self.term, to: self.others.clone() });
@@ -122,32 +139,40 @@ impl Clock {
     /// Campaigns where no leader is heard; tells after how long to look again.
     async fn attend(&mut self) -> Result<Duration, Ended> {
         self.next_call = None;
-        let (inner, lease, rest) = (&self.inner, self.inner.config.lease(), self.inner.config.lease_at_rest());
+        let (inner, lease) = (&self.inner, self.inner.timers.lease(self.voted_for));
         let left =
             |until: Instant| Some(until.saturating_duration_since(Instant::now())).filter(|left| !left.is_zero());
-        if let Some(left) = inner.pulses.heard().and_then(|at| left(at + lease)) {
+        if let Some(left) = inner.last_leader_traffic().and_then(|at| left(at + lease)) {
             return Ok(left);
         }
-        let (vote, at) = inner.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await?;
-        let called = at.and_then(|at| Instant::now().checked_sub(at.elapsed())).filter(|at| *at > self.since);
-        let heard = called.max(inner.pulses.heard());
-        let wait = if vote.committed { self.turn(NodeId(wire::Vote::from(vote).node)) } else { self.draw };
-        let due = heard.map_or(self.since, |at| at + lease) + wait;
-        if let Some(left) = left(due.max(self.next.unwrap_or(due))) {
+        let (vote, heard) = inner.vote_and_last_contact().await?;
+        let election = inner.timers.election_timeout(&self.others, self.jitter, self.failed_elections());
+        let wait = if vote.committed { self.turn() } else { election };
+        let due = heard.map_or(inner.started, |at| at + lease) + wait;
+        // A candidate that got this node's pre-vote needs time to sync its own vote and ask for the real one.
+        let deferred = inner.ballots.granted().map(|grant| grant.at + election);
+        if let Some(left) = [Some(due), self.next, deferred].into_iter().flatten().max().and_then(left) {
             return Ok(left);
         }
+        let idle_lease = lease + (inner.config.lease_at_rest() - inner.config.lease());
         if let Some(left) =
-            heard.filter(|at| vote.committed && self.is_at_rest(*at)).and_then(|at| left(at + rest + wait))
+            heard.filter(|at| vote.committed && self.is_at_rest(*at)).and_then(|at| left(at + idle_lease + wait))
         {
             // Somebody may come at any moment.
             return Ok(left.min(wait));
         }
-        self.draw = draw(&inner.config);
-        self.next = Some(Instant::now() + self.draw);
-        if inner.standings.may_vote() {
-            inner.raft.trigger().elect(true).await?;
+        self.jitter = ThreadRng.random();
+        let retry = inner.timers.pre_vote_timeout(&self.others, self.jitter);
+        self.next = Some(Instant::now() + retry);
+        if inner.may_campaign() {
+            inner.campaign(vote).await?;
         }
-        Ok(self.draw)
+        Ok(retry)
+    }
+
+    /// Terms that ended without a leader since the last one that had one.
+    fn failed_elections(&self) -> u64 {
+        self.last_led_term.map_or(0, |led| self.term.saturating_sub(led + 1))
     }
 
     /// Whether nobody has needed the leader since just before it was heard last.
@@ -155,25 +180,18 @@ impl Clock {
         !self.inner.need.is_within(heard.elapsed() + self.inner.config.heartbeat)
     }
 
-    /// How long after the lease of this leader it is this node's turn: later than those with smaller ids.
-    fn turn(&self, leader: NodeId) -> Duration {
-        let before = self.others.iter().filter(|id| **id != leader && **id < self.inner.id).count();
-        self.inner.config.election_timeout.0 / 5 * (before as u32 + 1)
+    /// How long after the leader's lease it is this node's turn: later than those with smaller ids.
+    fn turn(&self) -> Duration {
+        let before = self.others.iter().filter(|id| **id != self.voted_for && **id < self.inner.id).count();
+        self.inner.timers.turn(&self.others) * (before as u32 + 1)
     }
 }
 
-/// A time between the two of an election.
-fn draw(config: &Config) -> Duration {
-    let (least, most) = config.election_timeout;
-    ThreadRng.random_range(least..most)
-}
-
-/// Whether a leader that no quorum has answered for so long holds still for now: followers that hear it although it does not hear them can elect
-/// another meanwhile.
-fn is_silent(unanswered: Duration, config: &Config) -> bool {
-    let (lease, still) = (config.lease(), config.lease_at_rest() + config.lease());
-    let over = unanswered.checked_sub(WORD_LASTS + lease);
-    over.is_some_and(|over| (over.as_millis() / still.as_millis().max(1)).is_multiple_of(2))
+/// A leader that gets no reply from a quorum alternates between pausing and resuming its heartbeats. Followers that hear
+/// it, but cannot reach it, can elect another leader during a pause.
+fn is_paused(unanswered: Duration, timeout: Duration, pause: Duration) -> bool {
+    let over = unanswered.checked_sub(timeout);
+    over.is_some_and(|over| (over.as_millis() / pause.as_millis().max(1)).is_multiple_of(2))
 }
 
 #[cfg(test)]
@@ -181,11 +199,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_that_nobody_answers_holds_still_now_and_then() {
-        let config = Config::default();
+    fn a_leader_without_a_quorum_pauses_and_resumes() {
+        let [timeout, pause] = [1800, 1100].map(Duration::from_millis);
         for (unanswered, expect) in [(0, false), (1799, false), (1800, true), (2899, true), (2900, false), (4000, true)]
         {
-            assert_eq!(is_silent(Duration::from_millis(unanswered), &config), expect, "{unanswered} ms");
+            assert_eq!(is_paused(Duration::from_millis(unanswered), timeout, pause), expect, "{unanswered} ms");
         }
     }
 }

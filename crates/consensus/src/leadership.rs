@@ -1,16 +1,12 @@
 //! Who leads, for those who act only on the leader and for those who forward to it. Main type: [`Leadership`].
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use net::NodeId;
 use openraft::{ServerState, async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics};
 use tokio::sync::watch;
 
-use crate::{
-    machine::Progress,
-    node::{Inner, Raft},
-    types::TypeConfig,
-};
+use crate::{machine::Progress, node::Inner, types::TypeConfig};
 
 /// Who leads, as far as this node knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,16 +29,22 @@ fn leadership(metrics: &RaftServerMetrics<TypeConfig>, progress: Progress) -> Le
     }
 }
 
-/// Keeps `told` equal to what openraft and the applied state say, until either ends.
-pub(crate) async fn follow(raft: Raft, mut progress: watch::Receiver<Progress>, told: watch::Sender<Leadership>) {
-    let mut metrics = raft.server_metrics();
+/// Keeps the node's [`Leadership`] equal to what openraft and the applied state say, until either ends.
+pub(crate) async fn follow(inner: Arc<Inner>) {
+    let (mut metrics, mut progress) = (inner.raft.server_metrics(), inner.published.progress.subscribe());
+    let (mut removal, mut was_obsolete) = (inner.removal.subscribe(), false);
     loop {
-        let now = leadership(&metrics.borrow_and_update(), *progress.borrow_and_update());
-        told.send_if_modified(|before| std::mem::replace(before, now) != now);
+        let mut now = leadership(&metrics.borrow_and_update(), *progress.borrow_and_update());
+        let is_obsolete = inner.is_obsolete();
+        now.leader.take_if(|_| is_obsolete);
+        // Subscribers must also wake up when the state is hidden or shown, even if there was no leader before.
+        let is_switched = std::mem::replace(&mut was_obsolete, is_obsolete) != is_obsolete;
+        inner.leadership.send_if_modified(|before| std::mem::replace(before, now) != now || is_switched);
         let ended = tokio::select! {
             biased;
             changed = metrics.changed() => changed.is_err(),
             changed = progress.changed() => changed.is_err(),
+            changed = removal.changed() => changed.is_err(),
         };
         if ended {
             return;
@@ -52,11 +54,15 @@ pub(crate) async fn follow(raft: Raft, mut progress: watch::Receiver<Progress>, 
 
 impl Inner {
     /// Returns once news come that another node leads: nobody needs to wait for an answer of a dead leader. What this
-    /// node believes already counts for nothing, since it may be asking on somebody's better knowledge.
+    /// node believes already counts for nothing, since it may be asking on somebody's better knowledge. Also returns
+    /// when the same leader is elected again, since it may have restarted in between.
     pub(crate) async fn succeeded(&self, leader: NodeId) {
         let mut leadership = self.leadership.subscribe();
+        let before = *leadership.borrow();
         while leadership.changed().await.is_ok() {
-            if leadership.borrow_and_update().leader.is_some_and(|now| now != leader) {
+            let now = *leadership.borrow_and_update();
+            let is_reelected = before.leader == Some(leader) && now.term > before.term;
+            if now.leader.is_some_and(|now| now != leader || is_reelected) {
                 return;
             }
         }

@@ -31,6 +31,11 @@ pub(crate) fn refusal(view: &View, command: &Command, limit: u64) -> Option<Stri
     ))
 }
 
+/// Whether this command deletes objects and shrinks the state. Such commands are accepted on a full disk.
+pub(crate) fn frees_space(view: &View, command: &Command) -> bool {
+    command.ops.iter().any(|op| matches!(op, Op::Delete(_))) && view.growth(command).bytes < 0
+}
+
 fn admits(bytes: u64, limit: u64, growth: Growth) -> bool {
     let small = bytes < limit + limit / MARGIN && !growth.creates && growth.bytes <= SMALL;
     growth.bytes <= 0 || small

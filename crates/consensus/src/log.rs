@@ -4,7 +4,7 @@
 //! came meanwhile. A vote is durable before anybody hears of it. A full disk delays both, and new proposals are
 //! refused until there is room. What is on disk is [`wire`]'s, not openraft's.
 
-use std::{fmt::Debug, io, ops::Bound, ops::RangeBounds, sync::Arc, time::Duration, time::Instant};
+use std::{fmt::Debug, io, ops::Bound, ops::RangeBounds, sync::Arc, time::Duration};
 
 use futures::Stream;
 use openraft::{
@@ -12,6 +12,7 @@ use openraft::{
     storage::{IOFlushed, LogState, RaftLogStorage},
 };
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use wal::{AppendError, Log, Position, ReadError, Record};
 
 use crate::{
@@ -19,6 +20,7 @@ use crate::{
     config::APPEND_BYTES,
     convert,
     sync::{Syncer, Syncing},
+    timers::Timers,
     timings::Timings,
     types::{Entry, LogId, TypeConfig, Vote},
     wire,
@@ -34,6 +36,7 @@ pub(crate) struct LogStore {
     syncer: Arc<Syncer>,
     appended: Arc<Mutex<Appended>>,
     timings: Timings,
+    timers: Arc<Timers>,
 }
 
 /// What would else be read from the log again and again.
@@ -44,11 +47,11 @@ struct Appended {
 }
 
 impl LogStore {
-    pub(crate) fn new(log: Arc<Log>, syncing: Syncing, timings: Timings) -> io::Result<Self> {
+    pub(crate) fn new(log: Arc<Log>, syncing: Syncing, timings: Timings, timers: Arc<Timers>) -> io::Result<Self> {
         let syncs = timings.log_sync.clone();
         log.observe_syncs(move |took| syncs.observe(took.as_secs_f64()));
         let syncer = Arc::new(Syncer::start(log.clone(), syncing)?);
-        let store = Self { log, syncer, appended: Arc::default(), timings };
+        let store = Self { log, syncer, appended: Arc::default(), timings, timers };
         store.find_last()?;
         Ok(store)
     }
@@ -66,6 +69,11 @@ impl LogStore {
     /// Whether the disk has no room for what other nodes hold too.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.log.is_exhausted()
+    }
+
+    /// See [`Log::reserve_for_snapshot`].
+    pub(crate) fn reserve_for_snapshot(&self, bytes: u64) {
+        self.log.reserve_for_snapshot(bytes);
     }
 
     /// Index of the first entry there is, or of the next where there is none.
@@ -216,7 +224,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if promised {
             return Ok(());
         }
-        self.syncer.vote_durable(position).await
+        let began = Instant::now();
+        self.syncer.vote_durable(position).await?;
+        self.timers.record_sync(began.elapsed());
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -252,9 +263,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             appended.last = last.or(appended.last);
             appended.bytes += bytes as u64;
         }
-        let (began, commits) = (Instant::now(), self.timings.log_commit.clone());
+        let (began, commits, timers) = (Instant::now(), self.timings.log_commit.clone(), self.timers.clone());
         let told = move |result| {
             commits.observe(began.elapsed().as_secs_f64());
+            timers.record_sync(began.elapsed());
             flushed.io_completed(result);
         };
         self.syncer.when_durable(position, Box::new(told));

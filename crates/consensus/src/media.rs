@@ -4,7 +4,10 @@ use std::{fmt, io, sync::Arc};
 
 use wal::{Disk, KeyRing, Log, Salts, system_salts};
 
-use crate::{config::Config, log::LogStore, snapshot::Snapshots, standing::Notes, sync::Syncing, timings::Timings};
+use crate::{
+    config::Config, log::LogStore, snapshot::Snapshots, standing::Notes, sync::Syncing, timers::Timers,
+    timings::Timings,
+};
 
 /// Bytes of one file of the log. Purging frees whole files, so this is about what an idle node's log occupies.
 const SEGMENT_BYTES: u64 = 16 << 20;
@@ -51,10 +54,15 @@ impl Media {
     }
 
     /// Opens what the disk holds.
-    pub(crate) fn open(&self, config: &Config, timings: &Timings) -> io::Result<(LogStore, Snapshots)> {
+    pub(crate) fn open(
+        &self,
+        config: &Config,
+        timings: &Timings,
+        timers: &Arc<Timers>,
+    ) -> io::Result<(LogStore, Snapshots)> {
         let log = self.log(config)?;
-        let snapshots = Snapshots::new(self.snapshots()?, self.blocks(), timings.snapshot.clone())?;
-        Ok((LogStore::new(log, self.syncing.clone(), timings.clone())?, snapshots))
+        let snapshots = Snapshots::new(self.snapshots()?, log.clone(), self.blocks(), timings.snapshot.clone())?;
+        Ok((LogStore::new(log, self.syncing.clone(), timings.clone(), timers.clone())?, snapshots))
     }
 
     /// The log's files.

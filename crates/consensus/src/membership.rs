@@ -94,12 +94,20 @@ impl Inner {
     }
 
     pub(crate) async fn add_learner(&self, id: NodeId) -> Result<(), MembershipError> {
-        outcome(timeout(CHANGE_LIMIT, self.leased(|| self.raft.add_learner(id, (), false))).await)
+        outcome(
+            timeout(CHANGE_LIMIT + self.timers.slack() * 2, self.leased(|| self.raft.add_learner(id, (), false))).await,
+        )
     }
 
     /// `retain`: whether voters that are none any more stay as learners.
     async fn change(&self, change: ChangeMembers<NodeId, ()>, retain: bool) -> Result<(), MembershipError> {
-        outcome(timeout(CHANGE_LIMIT, self.leased(|| self.raft.change_membership(change.clone(), retain))).await)
+        outcome(
+            timeout(
+                CHANGE_LIMIT + self.timers.slack() * 2,
+                self.leased(|| self.raft.change_membership(change.clone(), retain)),
+            )
+            .await,
+        )
     }
 
     pub(crate) async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), MembershipError> {
@@ -131,7 +139,7 @@ impl Inner {
         let transfer = self.raft.trigger().transfer_leader(to).await;
         transfer.map_err(|fatal| MembershipError::Unknown(fatal.to_string()))?;
         let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != self.id));
-        match timeout(TRANSFER_LIMIT, moved).await {
+        match timeout(TRANSFER_LIMIT + self.timers.slack() * 2, moved).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(MembershipError::Unknown(format!("{to} does not lead yet"))),
         }

@@ -28,13 +28,17 @@ use crate::{
     peers::Peers,
     pulse::Pulses,
     read::ReadIndex,
+    removal::Removal,
     rpc::RpcService,
     sending::Sending,
     service::RaftService,
     snapshot::Snapshots,
     standing::{Memory, Standings, keep},
+    timers::Timers,
     timings::Timings,
+    transfer::Transfers,
     types::TypeConfig,
+    votes::Ballots,
     wire::Standing,
 };
 
@@ -54,10 +58,22 @@ pub enum StartError {
     Config(#[from] ConfigError),
     /// Log or snapshot could not be read.
     #[error("log or snapshot not usable: {0}")]
-    Storage(#[from] std::io::Error),
+    Storage(std::io::Error),
+    /// Data that was durable has been lost or corrupted. The other voters may still have it.
+    #[error("{0}")]
+    Damaged(String),
     /// openraft refused what it read.
     #[error("log and snapshot do not fit together: {0}")]
     Inconsistent(String),
+}
+
+impl From<std::io::Error> for StartError {
+    fn from(error: std::io::Error) -> Self {
+        match error.get_ref().and_then(|inner| inner.downcast_ref::<wal::OpenError>()) {
+            Some(wal::OpenError::Damaged(damage)) => Self::Damaged(damage.to_string()),
+            _ => Self::Storage(error),
+        }
+    }
 }
 
 /// The agreement on this node has ended for good: a broken invariant or a failed disk. The process should end.
@@ -88,8 +104,13 @@ pub(crate) struct Inner {
     pub(crate) dial: Arc<dyn Dial>,
     pub(crate) published: Arc<Published>,
     pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) removal: watch::Sender<Removal>,
     pub(crate) contact: Arc<Contact>,
     pub(crate) pulses: Arc<Pulses>,
+    pub(crate) timers: Arc<Timers>,
+    pub(crate) transfers: Arc<Transfers>,
+    pub(crate) ballots: Arc<Ballots>,
+    pub(crate) started: Instant,
     pub(crate) need: Need,
     pub(crate) reads: ReadIndex,
     pub(crate) sending: Sending,
@@ -110,19 +131,22 @@ impl Node {
     /// [`StartError`]: retrying does not help.
     pub async fn start(id: NodeId, config: Config, media: Media, dial: Arc<dyn Dial>) -> Result<Self, StartError> {
         let timings = Timings::default();
-        let (log, snapshots) = media.open(&config, &timings)?;
+        let timers = Arc::new(Timers::new(&config));
+        let (log, snapshots) = media.open(&config, &timings, &timers)?;
         let disk = keep::found(&log, &snapshots).await?;
         let standings = Arc::new(Standings::new(media.notes.clone()));
         let found = standings.doubt(disk);
         let raft_config = Arc::new(config.raft()?);
         let published = Arc::new(Published::new(&State::default()));
         let machine = Machine::new(published.clone(), snapshots.clone(), timings.apply.clone());
-        let sending = Sending::default();
-        let pulses = Arc::new(Pulses::default());
-        let peers = Peers { dial: dial.clone(), sending: sending.clone(), pulses: pulses.clone() };
-        let raft = Raft::new(id, raft_config, peers, log.clone(), machine)
-            .await
-            .map_err(|fatal| StartError::Inconsistent(fatal.to_string()))?;
+        let peers = Peers::new(dial);
+        let Peers { dial, sending, pulses, transfers, ballots } = peers.clone();
+        let raft = Raft::new(id, raft_config, peers, log.clone(), machine).await.map_err(|fatal| {
+            match snapshots.is_damaged() {
+                true => StartError::Damaged(fatal.to_string()),
+                false => StartError::Inconsistent(fatal.to_string()),
+            }
+        })?;
         let inner = Arc::new(Inner {
             id,
             raft,
@@ -130,8 +154,13 @@ impl Node {
             dial,
             published,
             leadership: watch::Sender::default(),
+            removal: watch::Sender::default(),
             contact: Arc::new(Contact::new()),
             pulses,
+            timers,
+            transfers,
+            ballots,
+            started: Instant::now(),
             need: Need::default(),
             reads: ReadIndex::default(),
             sending,
@@ -147,8 +176,7 @@ impl Node {
             inner.remember(Memory::Whole);
         }
         let mut tasks = JoinSet::new();
-        let progress = inner.published.progress.subscribe();
-        tasks.spawn(leadership::follow(inner.raft.clone(), progress, inner.leadership.clone()));
+        tasks.spawn(leadership::follow(inner.clone()));
         tasks.spawn(elections::follow(inner.clone()));
         tasks.spawn(end_watches_without_leader(inner.clone()));
         tasks.spawn(hand_over_when_full(inner.clone()));
@@ -237,7 +265,7 @@ impl Node {
 
     /// How the group is, as this node sees it.
     pub fn status(&self) -> Status {
-        self.inner.status()
+        if self.inner.is_obsolete() { Status::default() } else { self.inner.status() }
     }
 
     /// Whether openraft's state is as openraft holds it must be: what is purged, in a snapshot, applied, committed, written
@@ -274,7 +302,7 @@ impl Node {
         if self.inner.raft.is_leader()
             && let Some(heir) = self.inner.heir()
         {
-            let moved = timeout(HANDOVER_LIMIT, self.inner.transfer_leader(heir)).await;
+            let moved = timeout(HANDOVER_LIMIT + self.inner.timers.slack(), self.inner.transfer_leader(heir)).await;
             info!(%heir, handed_over = matches!(moved, Ok(Ok(()))), "leader stops");
         }
     }
@@ -291,6 +319,13 @@ impl Node {
     }
 }
 
+impl Inner {
+    /// Whether neither a leader nor, on the leader, a quorum has been heard for longer than an election takes.
+    pub(crate) fn is_leaderless(&self) -> bool {
+        self.contact.age(&self.raft) > self.timers.leaderless_limit()
+    }
+}
+
 /// A voter without others need not wait for anybody's silence.
 pub(crate) async fn elect_the_only_voter(inner: &Inner) {
     if inner.raft.voter_ids().eq([inner.id])
@@ -303,9 +338,8 @@ pub(crate) async fn elect_the_only_voter(inner: &Inner) {
 
 /// Clients of a node that lost the cluster are to go elsewhere.
 async fn end_watches_without_leader(inner: Arc<Inner>) {
-    let limit = inner.config.leaderless_limit;
     loop {
-        let age = inner.contact.age(&inner.raft);
+        let (age, limit) = (inner.contact.age(&inner.raft), inner.timers.leaderless_limit());
         if age >= limit {
             inner.published.hub.disconnect_all();
         }
@@ -322,7 +356,7 @@ async fn hand_over_when_full(inner: Arc<Inner>) {
             continue;
         }
         let Some(heir) = inner.heir() else { continue };
-        let moved = timeout(HANDOVER_LIMIT, inner.transfer_leader(heir)).await;
+        let moved = timeout(HANDOVER_LIMIT + inner.timers.slack(), inner.transfer_leader(heir)).await;
         warn!(%heir, handed_over = matches!(moved, Ok(Ok(()))), "leader's disk is full");
         sleep_until(Instant::now() + FULL_HANDOVER_PERIOD).await;
     }

@@ -5,10 +5,10 @@
 
 use std::{future::Future, io, sync::Arc, time::Duration};
 
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt, stream};
 use net::{Channel, ChannelError, Dial, DialError, Method, NodeId, Protocol, calls};
 use openraft::{
-    OptionalSend, RaftNetworkFactory, RaftNetworkV2,
+    EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     alias::SnapshotOf,
     base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
@@ -19,7 +19,7 @@ use openraft::{
     },
 };
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     codec::{self, DecodeError},
@@ -27,14 +27,20 @@ use crate::{
     pulse::Pulses,
     sending::Sending,
     snapshot::SnapshotData,
-    types::{TypeConfig, Vote},
+    transfer::{LARGE_BYTES, STALL_LIMIT, Transfers},
+    types::{Entry, LogId, TypeConfig, Vote},
+    votes::Ballots,
     wire::{self, Reply},
 };
 
 mod append;
 
-/// How long opening a channel may take. Less than an election, so that a dead peer does not delay a vote round.
-const OPEN_LIMIT: Duration = Duration::from_millis(500);
+/// How long opening a channel may take: a handshake on a long path, with a lost packet. Each peer has its own task, so a
+/// dead one delays no other.
+pub(crate) const OPEN_LIMIT: Duration = Duration::from_secs(3);
+
+/// How long a pre-vote may take. An older reply says little about the present.
+const PRE_VOTE_LIMIT: Duration = Duration::from_secs(3);
 
 /// How long a follower may take for one piece of a snapshot: a quarter of a MiB, behind whatever its disk does.
 const PIECE_LIMIT: Duration = Duration::from_secs(30);
@@ -58,6 +64,8 @@ pub(crate) enum CallError {
     Decode(#[from] DecodeError),
     #[error("peer failed: {0}")]
     Remote(String),
+    #[error("an earlier vote request is still unanswered")]
+    VotePending,
     #[error("local snapshot not readable")]
     Local(#[from] io::Error),
 }
@@ -68,14 +76,21 @@ pub(crate) struct Peers {
     pub(crate) dial: Arc<dyn Dial>,
     pub(crate) sending: Sending,
     pub(crate) pulses: Arc<Pulses>,
+    pub(crate) transfers: Arc<Transfers>,
+    pub(crate) ballots: Arc<Ballots>,
+}
+
+impl Peers {
+    pub(crate) fn new(dial: Arc<dyn Dial>) -> Self {
+        let (sending, pulses, transfers, ballots) = Default::default();
+        Self { dial, sending, pulses, transfers, ballots }
+    }
 }
 
 /// One other node, as openraft reaches it.
 pub(crate) struct Peer {
-    dial: Arc<dyn Dial>,
     id: NodeId,
-    sending: Sending,
-    pulses: Arc<Pulses>,
+    shared: Peers,
     /// An append channel with no answer due. Each heartbeat is a stream of one request to openraft, and would open one.
     kept: append::Kept,
 }
@@ -106,11 +121,27 @@ impl Peer {
         limit: Duration,
     ) -> Result<A, CallError> {
         let call = async {
-            let mut channel = open(&*self.dial, self.id, Protocol::Raft, method, limit).await?;
+            let mut channel = open(&*self.shared.dial, self.id, Protocol::Raft, method, limit).await?;
             let answer = exchange(&mut channel, &codec::encode(request)).await?;
             unwrap_reply(&answer)
         };
         timeout(limit, call).await.map_err(|_| CallError::Late(limit))?
+    }
+
+    /// The last entry of a large request, if the follower turns out to have it. A new leader finds the end of each
+    /// follower's log by binary search and sends a full batch with every probe, which takes seconds on a thin link.
+    async fn already_has(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+        let size = |entry: &Entry| if let EntryPayload::Normal(command) = &entry.payload { command.0.len() } else { 0 };
+        let (first, last) = (request.entries.first()?.log_id, request.entries.last()?.log_id);
+        let is_inherited = wire::LogId::from(first).term < request.vote.leader_id.term;
+        if !is_inherited || request.entries.iter().map(size).sum::<usize>() < LARGE_BYTES {
+            return None;
+        }
+        let (vote, leader_commit) = (request.vote, request.leader_commit);
+        let empty = AppendEntriesRequest { vote, prev_log_id: Some(last), entries: Vec::new(), leader_commit };
+        let reply: wire::AppendResponse =
+            self.call(calls::APPEND, &convert::append_to_wire(empty), STALL_LIMIT).await.ok()?;
+        StreamAppendResult::<TypeConfig>::from(reply).ok().flatten().filter(|stored| *stored == last)
     }
 
     /// However long it takes, as long as it goes on; the last answer comes once the follower has it on its disk, within
@@ -121,7 +152,7 @@ impl Peer {
         snapshot: SnapshotData,
         limit: Duration,
     ) -> Result<wire::Vote, CallError> {
-        let mut channel = open(&*self.dial, self.id, Protocol::Raft, calls::SNAPSHOT, OPEN_LIMIT).await?;
+        let mut channel = open(&*self.shared.dial, self.id, Protocol::Raft, calls::SNAPSHOT, OPEN_LIMIT).await?;
         channel.send(&codec::encode(&header)).await?;
         let mut pieces = snapshot.pieces();
         while let Some(piece) = pieces.next().await {
@@ -156,8 +187,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: NodeId, _node: &()) -> Peer {
-        let Self { dial, sending, pulses } = self.clone();
-        Peer { dial, id: target, sending, pulses, kept: append::Kept::default() }
+        Peer { id: target, shared: self.clone(), kept: append::Kept::default() }
     }
 }
 
@@ -177,7 +207,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 
     fn stream_append<'s, S>(
         &'s mut self,
-        input: S,
+        mut input: S,
         _option: RPCOption,
     ) -> BoxFuture<
         's,
@@ -187,10 +217,18 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
+            let first = input.next().now_or_never();
+            if let Some(Some(request)) = &first
+                && let Some(last) = self.already_has(request).await
+            {
+                return Ok(Box::pin(stream::iter([Ok(Ok(Some(last)))])) as BoxStream<'s, _>);
+            }
+            let rest = if matches!(first, Some(None)) { 0 } else { usize::MAX };
+            let input = stream::iter(first.flatten()).chain(input.take(rest));
             let kept = self.kept.lock().take();
             let (receiver, sender) = match kept {
                 Some(halves) => halves,
-                None => match open(&*self.dial, self.id, Protocol::Raft, calls::APPEND, OPEN_LIMIT).await {
+                None => match open(&*self.shared.dial, self.id, Protocol::Raft, calls::APPEND, OPEN_LIMIT).await {
                     Ok(channel) => channel.split(),
                     Err(error) => {
                         sleep(RETRY_PAUSE).await;
@@ -198,8 +236,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                     }
                 },
             };
-            let answers = append::answers(input, receiver, sender, self.kept.clone());
-            let (id, pulses) = (self.id, self.pulses.clone());
+            let answers = append::answers(self, input, receiver, sender);
+            let (id, pulses) = (self.id, self.shared.pulses.clone());
             let noted = answers.inspect(move |answer| {
                 if let Ok(wire::AppendResponse::Pulsed(_)) = answer {
                     pulses.note_arrival(id);
@@ -215,6 +253,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::VoteRequest::from(request);
+        let _pending = self.shared.ballots.request_vote(self.id);
         let answer = self.call::<_, wire::VoteResponse>(calls::VOTE, &request, option.soft_ttl()).await;
         answer.map(Into::into).map_err(unreachable_peer)
     }
@@ -222,11 +261,18 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let request = wire::VoteRequest::from(request);
-        let answer = self.call::<_, wire::VoteResponse>(calls::PRE_VOTE, &request, option.soft_ttl()).await;
-        answer.map(Into::into).map_err(unreachable_peer)
+        let Peers { ballots, pulses, .. } = &self.shared;
+        if ballots.is_pending(self.id) {
+            return Err(unreachable_peer(CallError::VotePending));
+        }
+        let (request, sent) = (wire::VoteRequest::from(request), Instant::now());
+        let answer = self.call::<_, wire::VoteResponse>(calls::PRE_VOTE, &request, PRE_VOTE_LIMIT).await;
+        let mut response: VoteResponse<TypeConfig> = answer.map_err(unreachable_peer)?.into();
+        let leader_is_back = pulses.heard() > Some(sent);
+        response.vote_granted &= !leader_is_back && !ballots.must_yield(NodeId(request.vote.node), sent);
+        Ok(response)
     }
 
     async fn full_snapshot(
@@ -239,7 +285,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let limit = option.soft_ttl();
         let meta = convert::meta_to_wire(&snapshot.meta);
         let header = wire::SnapshotHeader { vote: vote.into(), meta, length: snapshot.snapshot.length() };
-        let _sent = self.sending.begin(self.id, snapshot.meta.last_log_id.map_or(0, |id| id.index));
+        let _sent = self.shared.sending.begin(self.id, snapshot.meta.last_log_id.map_or(0, |id| id.index));
         let send = self.send_snapshot(header, snapshot.snapshot, limit);
         tokio::select! {
             biased;

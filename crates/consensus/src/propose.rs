@@ -1,9 +1,10 @@
 //! From a command to its outcome, on whatever node it was made. Main type: [`Attempt`].
 //!
-//! On the leader the command is proposed, elsewhere it is forwarded to the leader. It is sent again, under the same
-//! request id, while nothing or nothing certain has come of it: the store applies a request once.
+//! The leader appends the command; other nodes forward it to the leader. It is sent again, under the same request id, if
+//! the channel breaks or the leader changes: the store applies a request once. A slow attempt is never repeated, because
+//! the copy would queue behind the original.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use net::{NodeId, Protocol, calls};
@@ -11,25 +12,18 @@ use openraft::errors::{ClientWriteError, RaftError};
 use store::{Command, Outcome, WriteError};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::{
-    codec, leadership, limits,
-    node::Inner,
-    peers::{self, CallError},
-    types::Proposal,
-    wire::ProposeResponse,
-};
+use crate::{codec, leadership, limits, node::Inner, peers, types::Proposal, wire::ProposeResponse};
 
 /// Pause before another try where leadership has not changed meanwhile.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long opening a channel to the leader may take before it counts as gone.
-const OPEN_LIMIT: Duration = Duration::from_secs(1);
+/// How often a waiting proposal checks whether the leader's disk has filled up.
+const FULL_CHECK_PERIOD: Duration = Duration::from_secs(3);
 
-/// How long the leader may take for one forwarded command, before it is asked again: many slow disk syncs.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
-
-/// How long the proposals of a group wait for a leader whose disk is not full: a handover with room to spare.
+/// How long the proposals of a group wait for a leader whose disk is not full: a handover or a compaction, with time to spare.
 const FULL_LIMIT: Duration = Duration::from_secs(3);
+
+const NOT_COMMITTED: &str = "no quorum accepted the write in time";
 
 /// What came of sending a command once.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,15 +47,19 @@ impl Inner {
             return Err(WriteError::Full(reason));
         }
         let bytes = store::wire::encode_command(command).map_err(|error| WriteError::NotAccepted(error.to_string()))?;
-        let deadline = Instant::now() + self.config.propose_timeout;
+        let deadline = self.propose_deadline();
         let Ok(Ok(_permit)) = timeout_at(deadline, self.in_flight.acquire()).await else {
             return Err(WriteError::NotAccepted("too many proposals are under way".into()));
         };
         let (index, outcome) = self.propose_until(bytes.into(), deadline).await?;
-        self.wait_applied(index, deadline).await.map_err(|_| {
+        self.wait_applied(index).await.ok_or_else(|| {
             WriteError::Unknown(format!("entry {index} is applied elsewhere, but has not reached this node"))
         })?;
         Ok(outcome)
+    }
+
+    fn propose_deadline(&self) -> Instant {
+        Instant::now() + self.config.propose_timeout + self.timers.slack()
     }
 
     async fn propose_until(&self, bytes: Bytes, deadline: Instant) -> Result<(u64, Outcome), WriteError> {
@@ -69,19 +67,20 @@ impl Inner {
         let mut leadership = self.leadership.subscribe();
         let mut hint = None;
         let mut doubt = None;
+        let full_until = Instant::now() + self.wait_for_space();
         loop {
             let leader = hint.take().or(leadership.borrow_and_update().leader);
-            match timeout_at(deadline, self.attempt(leader, bytes.clone())).await {
-                Ok(Attempt::Applied(index, outcome)) => return Ok((index, outcome)),
-                Ok(Attempt::Refused(reason)) if doubt.is_none() => return Err(WriteError::NotAccepted(reason)),
+            match self.while_progressing(deadline, self.attempt(leader, bytes.clone())).await {
+                Some(Attempt::Applied(index, outcome)) => return Ok((index, outcome)),
+                Some(Attempt::Refused(reason)) if doubt.is_none() => return Err(WriteError::NotAccepted(reason)),
                 // Asked again while another voter, which may have room, takes over.
-                Ok(Attempt::Full(_)) if Instant::now() < self.full_until(deadline) => {}
-                Ok(Attempt::Full(reason)) if doubt.is_none() => return Err(WriteError::Full(reason)),
+                Some(Attempt::Full(_)) if Instant::now() < full_until => {}
+                Some(Attempt::Full(reason)) if doubt.is_none() => return Err(WriteError::Full(reason)),
                 // An earlier try may be in the log of the leader that has no room now: it may be applied yet.
-                Ok(Attempt::Full(reason)) => return Err(WriteError::Unknown(reason)),
-                Ok(Attempt::Refused(reason) | Attempt::Unknown(reason)) => doubt = Some(reason),
-                Ok(Attempt::NotLeader(next)) => hint = next.filter(|next| Some(*next) != leader),
-                Err(_) => doubt = Some("no answer in time".into()),
+                Some(Attempt::Full(reason)) => return Err(WriteError::Unknown(reason)),
+                Some(Attempt::Refused(reason) | Attempt::Unknown(reason)) => doubt = Some(reason),
+                Some(Attempt::NotLeader(next)) => hint = next.filter(|next| Some(*next) != leader),
+                None => doubt = Some(NOT_COMMITTED.into()),
             }
             if Instant::now() >= deadline {
                 return Err(match doubt {
@@ -95,11 +94,15 @@ impl Inner {
         }
     }
 
-    /// Until when a proposal waits for a leader with a disk that has room.
-    fn full_until(&self, deadline: Instant) -> Instant {
+    /// How long a proposal waits for a leader whose disk has free space: another voter, or this one after compaction.
+    fn wait_for_space(&self) -> Duration {
         let others = self.raft.voter_ids().nth(1).is_some();
-        let waiting = if others { FULL_LIMIT.min(self.config.propose_timeout) } else { Duration::ZERO };
-        deadline - self.config.propose_timeout + waiting
+        let can_compact = self.log.first() <= self.published.progress.borrow().index;
+        if others || can_compact {
+            FULL_LIMIT.min(self.config.propose_timeout) + self.timers.slack()
+        } else {
+            Duration::ZERO
+        }
     }
 
     async fn attempt(&self, leader: Option<NodeId>, bytes: Bytes) -> Attempt {
@@ -116,43 +119,70 @@ impl Inner {
     /// Refuses what could only lie in wait on a node that was cut off: a leader among a minority does not know yet that
     /// others lead, and what it takes may be applied or lost once it is back.
     fn in_touch(&self) -> Result<(), String> {
-        let age = self.contact.age(&self.raft);
-        if age <= self.config.leaderless_limit {
+        if !self.is_leaderless() {
             return Ok(());
         }
-        Err(format!("no quorum has been reached for {} s", age.as_secs()))
+        Err(format!("no quorum has been reached for {} s", self.contact.age(&self.raft).as_secs()))
+    }
+
+    /// Proposes a command that another node forwarded to this one.
+    pub(crate) async fn propose_forwarded(&self, bytes: Bytes) -> Attempt {
+        let attempt = self.while_progressing(self.propose_deadline(), self.propose_here(bytes)).await;
+        attempt.unwrap_or_else(|| Attempt::Unknown(NOT_COMMITTED.into()))
     }
 
     /// Proposes to this node's own Raft, which must lead.
-    pub(crate) async fn propose_here(&self, bytes: Bytes) -> Attempt {
+    async fn propose_here(&self, bytes: Bytes) -> Attempt {
+        let _window = self.transfers.admit(bytes.len()).await;
         let full = || format!("no space is left on the disk of {}; free disk space on the voters", self.id);
         if self.log.is_full() {
             self.refused_full.notify_one();
-            return Attempt::Full(full());
+            // Deleting objects may be the only way to make space. It is paid for from the log's reserve.
+            let frees_space = |command| limits::frees_space(&self.published.view(), &command);
+            if self.log.is_exhausted() || !store::wire::decode_command(&bytes).is_ok_and(frees_space) {
+                return Attempt::Full(full());
+            }
         }
         if let Err(reason) = self.in_touch() {
             return Attempt::Refused(reason);
         }
-        let write = self.leased(|| self.raft.client_write(Proposal(bytes.clone())));
-        match timeout(ANSWER_LIMIT, write).await {
-            Ok(Ok(written)) => match written.data.0 {
+        // An entry appended without a quorum has an unknown outcome. One that waits can still be rejected cleanly.
+        if self.raft.is_leader() && !self.has_quorum() {
+            return Attempt::NotLeader(None);
+        }
+        let mut write = pin!(self.leased(|| self.raft.client_write(Proposal(bytes.clone()))));
+        let written = loop {
+            match timeout(FULL_CHECK_PERIOD, &mut write).await {
+                Ok(written) => break written,
+                Err(_) if self.log.is_full() => return Attempt::Unknown(full()),
+                Err(_) => {}
+            }
+        };
+        match written {
+            Ok(written) => match written.data.0 {
                 Some(outcome) => Attempt::Applied(written.log_id.index, outcome),
                 None => Attempt::Unknown("the entry was applied without an outcome".into()),
             },
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Attempt::NotLeader(to.leader_id),
-            Ok(Err(error)) => Attempt::Unknown(error.to_string()),
-            Err(_) if self.log.is_full() => Attempt::Unknown(full()),
-            Err(_) => Attempt::Unknown(format!("no quorum took it within {ANSWER_LIMIT:?}")),
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => Attempt::NotLeader(to.leader_id),
+            Err(error) => Attempt::Unknown(error.to_string()),
         }
     }
 
     async fn forward(&self, leader: NodeId, bytes: &Bytes) -> Attempt {
-        let opened = peers::open(&*self.dial, leader, Protocol::Rpc, calls::PROPOSE, OPEN_LIMIT).await;
+        let mut succeeded = pin!(self.succeeded(leader));
+        let open = async {
+            let window = self.transfers.admit(bytes.len()).await;
+            (window, peers::open(&*self.dial, leader, Protocol::Rpc, calls::PROPOSE, peers::OPEN_LIMIT).await)
+        };
+        let (_window, opened) = tokio::select! {
+            biased;
+            () = &mut succeeded => return Attempt::NotLeader(self.leadership.borrow().leader),
+            opened = open => opened,
+        };
         let Ok(mut channel) = opened else { return Attempt::NotLeader(None) }; // nothing was sent
-        let exchange = timeout(ANSWER_LIMIT, peers::exchange(&mut channel, bytes));
         let answer = tokio::select! {
-            answer = exchange => answer.map_err(|_| CallError::Late(ANSWER_LIMIT)).flatten(),
-            () = self.succeeded(leader) => return Attempt::Unknown(format!("{leader} leads no longer")),
+            answer = self.transfers.upload(bytes.len(), peers::exchange(&mut channel, bytes)) => answer,
+            () = succeeded => return Attempt::Unknown(format!("{leader} is no longer the leader")),
         };
         match answer.and_then(|frame| Ok(codec::decode::<ProposeResponse>(&frame)?)) {
             Ok(response) => Attempt::from(response),
@@ -160,11 +190,11 @@ impl Inner {
         }
     }
 
-    /// Waits until this node's own state contains that entry.
-    pub(crate) async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), tokio::time::error::Elapsed> {
+    /// Waits until this node has applied a committed entry. `None` on timeout.
+    pub(crate) async fn wait_applied(&self, index: u64) -> Option<()> {
         let mut progress = self.published.progress.subscribe();
-        let reached = progress.wait_for(|progress| progress.index >= index);
-        timeout_at(deadline, reached).await.map(|_| ())
+        let reached = async { progress.wait_for(|progress| progress.index >= index).await.is_ok() };
+        self.while_progressing(Instant::now() + self.read_timeout(), reached).await?.then_some(())
     }
 }
 

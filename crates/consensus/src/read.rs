@@ -7,23 +7,20 @@ use std::{sync::Arc, time::Duration};
 
 use net::{NodeId, Protocol, calls};
 use openraft::{
-    ReadPolicy,
     errors::{LinearizableReadError, RaftError},
+    raft::linearizable_read::LinearizerOption,
 };
 use parking_lot::Mutex;
 use store::ReadError;
 use tokio::{
     sync::oneshot,
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, timeout_at},
 };
 
 use crate::{codec, leadership, node::Inner, peers, wire::ReadIndexResponse};
 
 /// Readers that may wait for a round; more are refused, since no quorum would answer them in time either.
 const WAITING_LIMIT: usize = 100_000;
-
-/// How long one question to the leader may take before it is asked again.
-const ROUND_LIMIT: Duration = Duration::from_millis(700);
 
 /// Pause before another try where leadership has not changed meanwhile.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -42,12 +39,16 @@ struct Waiting {
 impl Inner {
     /// Returns once this node's state contains all that was acknowledged anywhere before the call.
     pub(crate) async fn linearize(self: &Arc<Self>) -> Result<(), ReadError> {
-        let limit = self.config.read_timeout;
-        let no_quorum = || ReadError::NoQuorum(limit);
-        let deadline = Instant::now() + limit;
+        let no_quorum = || ReadError::NoQuorum(self.config.read_timeout);
+        let deadline = Instant::now() + self.read_timeout();
         let index = self.join_round().ok_or_else(no_quorum)?;
         let index = timeout_at(deadline, index).await.ok().and_then(Result::ok).ok_or_else(no_quorum)?;
-        self.wait_applied(index, deadline).await.map_err(|_| no_quorum())
+        self.wait_applied(index).await.ok_or_else(no_quorum)
+    }
+
+    /// A read may wait for the round before its own, so it gets the slack of two.
+    pub(crate) fn read_timeout(&self) -> Duration {
+        self.config.read_timeout + self.timers.slack() * 2
     }
 
     fn join_round(self: &Arc<Self>) -> Option<oneshot::Receiver<u64>> {
@@ -74,7 +75,7 @@ impl Inner {
                 }
                 std::mem::take(&mut waiting.readers)
             };
-            let deadline = Instant::now() + self.config.read_timeout;
+            let deadline = Instant::now() + self.read_timeout();
             if let Ok(index) = timeout_at(deadline, self.round()).await {
                 for reader in readers {
                     let _ = reader.send(index); // a reader may have given up
@@ -91,9 +92,12 @@ impl Inner {
         loop {
             let leader = hint.take().or(leadership.borrow_and_update().leader);
             let answer = match leader {
-                Some(leader) if leader == self.id => timeout(ROUND_LIMIT, self.read_index_here()).await.ok(),
+                Some(leader) if leader == self.id => tokio::select! {
+                    answer = self.read_index_here() => Some(answer),
+                    () = self.succeeded(leader) => None,
+                },
                 Some(leader) => tokio::select! {
-                    answer = timeout(ROUND_LIMIT, self.ask_read_index(leader)) => answer.ok().flatten(),
+                    answer = self.ask_read_index(leader) => answer,
                     () = self.succeeded(leader) => None,
                 },
                 None => None,
@@ -113,7 +117,9 @@ impl Inner {
 
     /// Asks this node's own Raft, which must lead.
     pub(crate) async fn read_index_here(&self) -> ReadIndexResponse {
-        match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
+        // Only replies to heartbeats sent after this call count.
+        let fresh = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(self.read_timeout());
+        match self.raft.get_read_log_id(fresh).await {
             Ok((read, _)) => ReadIndexResponse::Index(read.index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                 ReadIndexResponse::NotLeader(to.leader_id.map(|id| id.0))
@@ -123,7 +129,7 @@ impl Inner {
     }
 
     async fn ask_read_index(&self, leader: NodeId) -> Option<ReadIndexResponse> {
-        let opened = peers::open(&*self.dial, leader, Protocol::Rpc, calls::READ_INDEX, ROUND_LIMIT).await;
+        let opened = peers::open(&*self.dial, leader, Protocol::Rpc, calls::READ_INDEX, peers::OPEN_LIMIT).await;
         let frame = peers::exchange(&mut opened.ok()?, &[]).await.ok()?;
         codec::decode(&frame).ok()
     }

@@ -47,6 +47,8 @@ pub struct Recorded {
     pub voters: BTreeSet<NodeId>,
     /// Entries at the end of the log of which this node did not know whether a quorum has them.
     pub unconfirmed: u64,
+    /// How far [`found_anew`] advances the revision: past every revision that a client may have seen.
+    pub revision_jump: u64,
     /// The newest term heard of.
     term: u64,
 }
@@ -58,7 +60,7 @@ impl Recorded {
     /// [`RecoverError`].
     pub fn read(media: &Media) -> Result<Self, RecoverError> {
         let log = media.log(&Config::default())?;
-        let mut recorded = Self { state: State::default(), voters: BTreeSet::new(), unconfirmed: 0, term: 0 };
+        let mut recorded = Self::of(State::default());
         recorded.take_snapshot(media)?;
         recorded.take_log(&log)?;
         if recorded.state.applied().index == 0 {
@@ -72,7 +74,7 @@ impl Recorded {
     /// As if a disk had recorded this state and nothing after it.
     pub fn of(state: State) -> Self {
         let term = state.applied().term;
-        Self { state, voters: BTreeSet::new(), unconfirmed: 0, term }
+        Self { state, voters: BTreeSet::new(), unconfirmed: 0, revision_jump: RECOVERY_JUMP, term }
     }
 
     fn take_snapshot(&mut self, media: &Media) -> Result<(), RecoverError> {
@@ -162,7 +164,7 @@ impl Node {
 }
 
 /// Founds a new history on an empty disk: the recorded state with one command applied, whose only voter is `voter`. The
-/// revision moves on by [`RECOVERY_JUMP`], so does the index, and all before counts as compacted. Blocks.
+/// revision moves on by [`Recorded::revision_jump`], the index by [`RECOVERY_JUMP`], and all before counts as compacted. Blocks.
 ///
 /// # Errors
 /// [`RecoverError`]; the disk is of no use then.
@@ -173,12 +175,12 @@ pub fn found_anew(
     command: &Command,
     incarnation: Incarnation,
 ) -> Result<State, RecoverError> {
-    let Recorded { mut state, term, .. } = recorded;
+    let Recorded { mut state, term, revision_jump, .. } = recorded;
     let place = store::Entry { index: state.applied().index + RECOVERY_JUMP, term: term + TERM_JUMP };
     if let Outcome::Refused(refusal) = state.apply(place, command).outcome {
         return Err(RecoverError::Refused(format!("{refusal:?}")));
     }
-    state.jump(RECOVERY_JUMP, incarnation);
+    state.jump(revision_jump, incarnation);
     let last = wire::LogId { term: place.term, index: place.index };
     let membership = wire::Membership { voters: vec![vec![voter.0]], nodes: vec![voter.0] };
     let meta = wire::SnapshotMeta { last: Some(last), membership_at: Some(last), membership: Some(membership) };

@@ -4,16 +4,16 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use net::{Caller, Channel, ChannelError, Method, NodeId, Serve, calls};
-use tokio::time::timeout;
 use tracing::debug;
 
 use crate::{
     codec,
     node::Inner,
+    transfer::Meter,
     wire::{MoveRequest, ProposeResponse, Reply},
 };
 
-/// How long a caller may take to send its command.
+/// How long a caller may send nothing before its command is complete.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// Serves [`calls::PROPOSE`], [`calls::READ_INDEX`] and [`calls::MOVE`] of [`net::Protocol::Rpc`].
@@ -40,17 +40,18 @@ impl RpcService {
         }
     }
 
-    async fn answer(&self, caller: Caller, method: Method, mut channel: Channel) -> Result<(), ChannelError> {
+    async fn answer(&self, caller: Caller, method: Method, channel: Channel) -> Result<(), ChannelError> {
         if caller == Caller::Anonymous {
             return Ok(());
         }
-        let Ok(Some(request)) = timeout(REQUEST_LIMIT, channel.receive()).await.unwrap_or(Ok(None)) else {
+        let (mut channel, meter) = Meter::attach(channel, || ());
+        let Some(Ok(Some(request))) = meter.unless_stalled(REQUEST_LIMIT, channel.receive()).await else {
             return Ok(());
         };
         let _needing = self.0.need.begin();
         let answer = match method {
             calls::PROPOSE => match store::wire::decode_command(&request) {
-                Ok(_) => codec::encode(&ProposeResponse::from(self.0.propose_here(request).await)),
+                Ok(_) => codec::encode(&ProposeResponse::from(self.0.propose_forwarded(request).await)),
                 // Decoded before it enters the log: there, every node would fail on it.
                 Err(error) => codec::encode(&ProposeResponse::Refused(error.to_string())),
             },

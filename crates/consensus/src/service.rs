@@ -7,11 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, future::BoxFuture};
 use net::{Caller, Channel, ChannelError, Method, NodeId, Role, Serve, calls, channel};
-use openraft::{
-    alias::SnapshotOf,
-    async_runtime::watch::WatchReceiver,
-    raft::{AppendEntriesRequest, VoteResponse},
-};
+use openraft::{alias::SnapshotOf, async_runtime::watch::WatchReceiver, raft::AppendEntriesRequest};
 use serde::Serialize;
 use tokio::time::timeout;
 use tracing::debug;
@@ -20,8 +16,8 @@ use crate::{
     codec::{self, DecodeError},
     convert, heartbeat,
     node::Inner,
-    pulse::WORD_LASTS,
     snapshot::{SnapshotData, Snapshots},
+    transfer::Meter,
     types::TypeConfig,
     wire::{self, Reply},
 };
@@ -29,7 +25,7 @@ use crate::{
 /// How long a caller may take for the one frame of a unary call.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long a sender may take for the next piece of a snapshot.
+/// How long the sender of a snapshot may send nothing.
 const PIECE_LIMIT: Duration = Duration::from_secs(10);
 
 /// Serves the Raft calls of other nodes.
@@ -84,7 +80,7 @@ impl RaftService {
     async fn answer(&self, caller: Caller, method: Method, mut channel: Channel) -> Result<(), ServeError> {
         let caller = self.admit(caller)?;
         match method {
-            calls::APPEND => self.append(caller, channel).await,
+            calls::APPEND => self.append(caller, self.meter(caller, channel).0).await,
             calls::STANDING => {
                 let known = self.inner.standings.hear(caller, request(&mut channel).await?);
                 respond(&mut channel, Ok::<_, String>(known)).await
@@ -96,9 +92,8 @@ impl RaftService {
                 let request: wire::VoteRequest = request(&mut channel).await?;
                 same(caller, request.vote.node)?;
                 let answer = match method {
-                    _ if !request.transfer && self.inner.is_led() => Ok(self.inner.stay()),
-                    calls::VOTE => self.inner.raft.vote(request.into()).await,
-                    _ => self.inner.raft.pre_vote(request.into()).await,
+                    calls::VOTE => self.inner.handle_vote(request).await,
+                    _ => self.inner.handle_pre_vote(request).await,
                 };
                 respond(&mut channel, answer.map(wire::VoteResponse::from)).await
             }
@@ -128,6 +123,18 @@ impl RaftService {
             Caller::Member(id, Role::Worker) if known(id) => Ok(id),
             Caller::Member(..) | Caller::Anonymous => Err(ServeError::Stranger),
         }
+    }
+
+    /// Counts each part of a large frame from the leader as a heartbeat, since real ones may be queued behind it.
+    fn meter(&self, caller: NodeId, channel: Channel) -> (Channel, Meter) {
+        let inner = self.inner.clone();
+        Meter::attach(channel, move || {
+            // A node without disk space discards what it receives, which is no progress.
+            if inner.leadership.borrow().leader == Some(caller) && !inner.log.is_exhausted() {
+                inner.contact.heard();
+                inner.transfers.record_received();
+            }
+        })
     }
 
     async fn append(&self, caller: NodeId, channel: Channel) -> Result<(), ServeError> {
@@ -169,12 +176,15 @@ impl RaftService {
         Ok(sender.finish().await?)
     }
 
-    async fn snapshot(&self, caller: NodeId, mut channel: Channel) -> Result<(), ServeError> {
+    async fn snapshot(&self, caller: NodeId, channel: Channel) -> Result<(), ServeError> {
+        let (mut channel, meter) = self.meter(caller, channel);
         let header: wire::SnapshotHeader = request(&mut channel).await?;
         same(caller, header.vote.node)?;
         let meta = convert::meta_from_wire(header.meta.clone()).map_err(ServeError::Invalid)?;
         let mut incoming = self.snapshots.receive(&header)?;
-        while let Some(piece) = timeout(PIECE_LIMIT, channel.receive()).await.map_err(|_| ServeError::Silent)?? {
+        while let Some(piece) =
+            meter.unless_stalled(PIECE_LIMIT, channel.receive()).await.ok_or(ServeError::Silent)??
+        {
             self.inner.contact.heard();
             let written = move |_: &Snapshots| incoming.write(&piece).map(|()| incoming);
             incoming = self.snapshots.blocking(written).await?;
@@ -183,21 +193,6 @@ impl RaftService {
         let snapshot = SnapshotOf::<TypeConfig, SnapshotData> { meta, snapshot };
         let answer = self.inner.raft.install_full_snapshot(header.vote.into(), snapshot).await;
         respond(&mut channel, answer.map(|answer| wire::Vote::from(answer.vote))).await
-    }
-}
-
-impl Inner {
-    /// Whether a leader's lease runs, of which openraft does not know: calls are rare where pulses arrive.
-    fn is_led(&self) -> bool {
-        let is_within = |age: Duration, more| age < self.config.lease() + more;
-        self.pulses.heard().is_some_and(|at| is_within(at.elapsed(), Duration::ZERO))
-            || self.raft.is_leader() && is_within(self.contact.age(&self.raft), WORD_LASTS)
-    }
-
-    /// The answer to a candidate while that is so.
-    fn stay(&self) -> VoteResponse<TypeConfig> {
-        let last = self.raft.data_metrics().borrow_watched().last_log;
-        VoteResponse::new(self.raft.server_metrics().borrow_watched().vote, last, false)
     }
 }
 

@@ -35,6 +35,8 @@ type Snapshot = SnapshotOf<TypeConfig, SnapshotData>;
 #[derive(Clone)]
 pub(crate) struct Snapshots {
     files: Arc<Mutex<wal::Snapshots>>,
+    /// Holds the disk space for the next snapshot.
+    log: Arc<wal::Log>,
     newest: Arc<Mutex<Option<Newest>>>,
     /// Held by whoever writes one.
     writing: Arc<Semaphore>,
@@ -168,10 +170,10 @@ impl Incoming {
 
 impl Snapshots {
     /// What the disk holds; its newest is checked to the last byte when openraft restores the state from it.
-    pub(crate) fn new(files: wal::Snapshots, blocks: bool, saves: Histogram) -> io::Result<Self> {
+    pub(crate) fn new(files: wal::Snapshots, log: Arc<wal::Log>, blocks: bool, saves: Histogram) -> io::Result<Self> {
         let newest = Arc::new(Mutex::new(newest(&files)?));
         let (files, writing, failed) = (Arc::new(Mutex::new(files)), Arc::new(Semaphore::new(1)), Default::default());
-        Ok(Self { files, newest, writing, blocks, saves, failed })
+        Ok(Self { files, log, newest, writing, blocks, saves, failed })
     }
 
     /// Changes whenever one could not be written, to the reason.
@@ -187,6 +189,11 @@ impl Snapshots {
     /// Bytes of the newest.
     pub(crate) fn bytes(&self) -> u64 {
         self.newest.lock().as_ref().map_or(0, |newest| newest.reader.file_bytes())
+    }
+
+    /// Whether one is being written or received.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.writing.available_permits() == 0
     }
 
     /// Whether the newest is of no use to others: another is to take its place.
@@ -253,7 +260,8 @@ impl Snapshots {
         }
         let header = codec::encode(&convert::meta_to_wire(new));
         self.blocking(move |this| {
-            let began = Instant::now();
+            let state = if this.log.is_full() { state.without_window() } else { state };
+            let (began, _space) = (Instant::now(), this.log.release_for_snapshot());
             let writer = this.files.lock().begin(&header).map_err(io::Error::other)?;
             write_chunks(writer, &state)?;
             this.saves.observe(began.elapsed().as_secs_f64());

@@ -198,5 +198,16 @@ fn judge(
     enough.then_some(Memory::Whole)
 }
 
+/// Decides about a node that is recorded as holding the log but has none, because it was damaged or deleted. Its own
+/// empty log names no voters, so a majority of the `others` that hold the log must confirm that it promised nothing.
+fn judge_lost_log(others: &BTreeSet<NodeId>, answers: &BTreeMap<NodeId, Standing>) -> Option<Memory> {
+    let known = answers.values().fold(Standing::default(), |furthest, known| furthest.max(*known));
+    if known != Standing::default() {
+        return Some(Memory::Rewound(known));
+    }
+    let replies = others.iter().filter(|id| answers.contains_key(id)).count();
+    (others.is_empty() || replies * 2 > others.len()).then_some(Memory::Whole)
+}
+
 #[cfg(test)]
 mod tests;

@@ -16,9 +16,6 @@ use crate::{
 /// How long the leader may take to say what came of it: a transfer, and room.
 const MOVE_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long reaching it may take.
-const OPEN_LIMIT: Duration = Duration::from_millis(500);
-
 impl Node {
     /// Hands leadership to this voter, or to the one that is furthest; asked on any voter. Returns who leads then.
     ///
@@ -29,8 +26,9 @@ impl Node {
         if leader == self.id() {
             return self.inner.resign(to).await;
         }
-        let asked = tokio::time::timeout(MOVE_LIMIT, self.inner.ask_to_resign(leader, to)).await;
-        match asked.map_err(|_| CallError::Late(MOVE_LIMIT)).flatten() {
+        let limit = MOVE_LIMIT + self.inner.timers.slack() * 3;
+        let asked = tokio::time::timeout(limit, self.inner.ask_to_resign(leader, to)).await;
+        match asked.map_err(|_| CallError::Late(limit)).flatten() {
             Ok(id) => Ok(NodeId(id)),
             Err(CallError::Remote(why)) => Err(MembershipError::Refused(why)),
             Err(CallError::NoAnswer) => {
@@ -66,7 +64,7 @@ impl Node {
 
 impl Inner {
     async fn ask_to_resign(&self, leader: NodeId, to: Option<NodeId>) -> Result<u64, CallError> {
-        let mut channel = peers::open(&*self.dial, leader, Protocol::Rpc, calls::MOVE, OPEN_LIMIT).await?;
+        let mut channel = peers::open(&*self.dial, leader, Protocol::Rpc, calls::MOVE, peers::OPEN_LIMIT).await?;
         let request = codec::encode(&MoveRequest { to: to.map(|id| id.0) });
         peers::unwrap_reply(&peers::exchange(&mut channel, &request).await?)
     }

@@ -19,7 +19,7 @@ impl Storage for Node {
                 Freshness::Linearizable => self.inner.linearize().await?,
                 Freshness::AtLeast(wanted) => self.inner.wait_revision(wanted).await?,
             }
-            Ok(self.inner.published.view())
+            Ok(self.inner.visible_view())
         })
     }
 
@@ -32,7 +32,7 @@ impl Storage for Node {
     }
 
     fn watch(&self, scope: Scope, after: Revision) -> Result<Watch, WatchError> {
-        if self.inner.contact.age(&self.inner.raft) > self.inner.config.leaderless_limit {
+        if self.inner.is_leaderless() {
             return Err(WatchError::Disconnected);
         }
         self.inner.published.hub.watch(scope, after)
@@ -42,13 +42,14 @@ impl Storage for Node {
         let age = self.inner.contact.age(&self.inner.raft);
         // A leader shows itself several times per lease; one that does not may be gone. It is answered only as often as it calls.
         let between_calls = if self.inner.raft.is_leader() { crate::pulse::CALL_PERIOD } else { Duration::ZERO };
-        (age > self.inner.config.lease() * 2 + between_calls).then_some(age)
+        let round_trips = self.inner.timers.worst_round_trip() * 2;
+        (age > self.inner.config.lease() * 2 + between_calls + round_trips).then_some(age)
     }
 }
 
 impl Inner {
     async fn wait_revision(&self, wanted: Revision) -> Result<(), ReadError> {
-        let deadline = Instant::now() + REVISION_LIMIT;
+        let deadline = Instant::now() + REVISION_LIMIT + self.timers.slack();
         let mut progress = self.published.progress.subscribe();
         let reached = progress.wait_for(|_| self.published.view().revision() >= wanted);
         match timeout_at(deadline, reached).await {

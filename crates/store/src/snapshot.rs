@@ -47,6 +47,16 @@ impl Snapshot {
         self.0.incarnation()
     }
 
+    /// The same without the watch window, which can be many times larger than the objects. A node that starts from it
+    /// answers watches of earlier revisions with 410.
+    #[must_use]
+    pub fn without_window(mut self) -> Self {
+        let tree = Arc::make_mut(&mut self.0.tree);
+        tree.compacted = tree.revision;
+        self.0.window = crate::Window::default();
+        self
+    }
+
     /// Encoded chunks, to be given to [`Restore::push`] in this order; each at most
     /// [`wire::CHUNK_LIMIT_BYTES`], usually about [`CHUNK_BYTES`].
     ///

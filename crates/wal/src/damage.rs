@@ -1,16 +1,12 @@
-//! What is wrong with a data directory, said so that a person knows the file, the place and what to do.
+//! What is wrong with a data directory, said so that a person knows the file and the place.
 
 use crate::disk::DiskError;
 use crate::envelope::{FileHeader, FileKey, FileKind, HeaderFault, VERSION};
 use crate::keys::{KeyId, KeyRing};
 
-/// Ends every error that loses acknowledged data if ignored.
-const REMEDY: &str = "nothing was changed; on a cluster, wipe this node's data directory and run `mesh join --replace`, \
-                      a node alone needs a backup (`mesh restore`)";
-
 /// Bytes that were durable once and are no longer what they were.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{file} is damaged at byte {offset}{}: {what}; {REMEDY}", index.map(|i| format!(" (log index {i})")).unwrap_or_default())]
+#[error("{file} is damaged at byte {offset}{}: {what}", index.map(|i| format!(" (log index {i})")).unwrap_or_default())]
 pub struct Damage {
     /// The file.
     pub file: String,

@@ -23,6 +23,6 @@ pub use disk::{Disk, DiskError, OpenFile};
 pub use envelope::MAX_PAYLOAD;
 pub use file_disk::FileDisk;
 pub use keys::{Key, KeyId, KeyRing, Salt, Salts, system_salts};
-pub use log::{AppendError, Config, CutTail, Log, Position, ReadError, Record, Recovery, SyncError};
+pub use log::{AppendError, Config, CutTail, Log, Position, ReadError, Record, Recovery, SnapshotSpace, SyncError};
 pub use memory_disk::{Faults, MemoryDisk};
 pub use snapshot::{SnapshotError, SnapshotReader, SnapshotWriter, Snapshots};

@@ -31,7 +31,7 @@ mod state;
 mod wire;
 mod witness;
 
-pub use handle::Log;
+pub use handle::{Log, SnapshotSpace};
 pub use recover::{CutTail, Recovery};
 
 use std::{fmt, sync::Arc};

@@ -5,6 +5,7 @@
 //! [`invariants`], a file each. Each run has a process of its own, the binary `sim`, in which all randomness is fixed: `sim <seed>` is the
 //! same run to the last message, every time (`tests/replay.rs`). A failure prints its seed.
 
+mod bottleneck;
 mod chaos;
 pub mod child;
 pub mod client;
@@ -17,6 +18,7 @@ mod hosts;
 pub mod invariants;
 mod life;
 pub mod linearizable;
+pub mod liveness;
 pub mod network;
 pub mod plan;
 pub mod recovery;

@@ -11,7 +11,9 @@ use crate::{
     client,
     disk::machine_of,
     flaw::Flaw,
+    liveness,
     network::{SimDial, serve},
+    plan::Plan,
     world::{Stage, World},
 };
 
@@ -36,12 +38,16 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Entries between two snapshots, and behind one: so few that a node that was down for some seconds needs a snapshot.
 const SNAPSHOTS: (u64, u64) = (30, 1);
 
-fn config(flaw: Option<Flaw>) -> Config {
+fn config(plan: &Plan) -> Config {
+    if plan.condition.is_some() {
+        // The claim is that no setting is needed.
+        return Config::default();
+    }
     Config {
         propose_timeout: PROPOSE_TIMEOUT,
         snapshot_entries: SNAPSHOTS.0,
         entries_kept: SNAPSHOTS.1,
-        resume_leadership: flaw == Some(Flaw::ResumeLeadership),
+        resume_leadership: plan.flaw == Some(Flaw::ResumeLeadership),
         ..Config::default()
     }
 }
@@ -54,7 +60,7 @@ pub(crate) async fn live(world: Arc<World>, number: u64) -> io::Result<()> {
     let node = loop {
         let id = machine.id();
         let dial = Arc::new(SimDial::new(id, flaw, world.weather.clone(), world.wire.clone()));
-        match Node::start(id, config(flaw), machine.power_on(), dial).await {
+        match Node::start(id, config(&world.plan), machine.power_on(), dial).await {
             Ok(node) => break Arc::new(node),
             Err(_) if machine.is_full() => sleep(RESTART_PAUSE).await,
             Err(_) if machine.is_rotten() || machine.has_lied() => machine.wipe(), // what its words tell the operator to do
@@ -158,6 +164,9 @@ async fn clients(world: Arc<World>, node: Arc<Node>) {
     let mut stage = world.stage.subscribe();
     let _ = stage.wait_for(|stage| *stage >= Stage::Chaos).await; // the world outlives the node
     let mut running = tokio::task::JoinSet::new();
+    if world.plan.condition.is_some() {
+        running.spawn(liveness::probe(world.clone(), machine_of(node.id()), node.clone()));
+    }
     for _ in 0..world.plan.clients {
         let client = {
             let mut lives = world.lives.lock();

@@ -8,6 +8,7 @@ use crate::{
     chaos::LATENCY,
     fault::{Act, Fault},
     flaw::Flaw,
+    liveness::Condition,
 };
 
 /// Seeds of one test run where none is given: half a minute of one core, and close to three hours of a cluster.
@@ -70,6 +71,8 @@ pub enum Scenario {
     Rewound,
     /// Three voters, with a bug put in on purpose.
     Flawed(Flaw),
+    /// A bad condition that lasts, under which the cluster must make progress.
+    Lasting(Condition),
 }
 
 impl Scenario {
@@ -78,6 +81,7 @@ impl Scenario {
         [Self::Sound, Self::Pair, Self::Recovered, Self::Liar, Self::Rewound]
             .into_iter()
             .chain(Flaw::ALL.map(Self::Flawed))
+            .chain(Condition::ALL.map(Self::Lasting))
     }
 
     /// Its name on the command line.
@@ -89,6 +93,7 @@ impl Scenario {
             Self::Liar => "liar",
             Self::Rewound => "rewound",
             Self::Flawed(flaw) => flaw.name(),
+            Self::Lasting(condition) => condition.name(),
         }
     }
 
@@ -115,6 +120,8 @@ pub struct Plan {
     pub recovers: bool,
     /// A bug put in on purpose, which the run must find.
     pub flaw: Option<Flaw>,
+    /// A lasting condition, which takes the place of the faults.
+    pub condition: Option<Condition>,
 }
 
 impl Default for Plan {
@@ -124,7 +131,16 @@ impl Default for Plan {
             Crash, Crash, Kill, Kill, Torn, Isolate, Split, OneWay, Partial, Flap, Stall, Delay, Heal, Heal, Heal,
             Heal, SlowDisk, Blackout, FullDisk, Pause, Jump, Drift, Loss, Reorder, Duplicate, Wipe, Rot,
         ];
-        Self { nodes: 3, voters: 3, clients: 3, chaos: Duration::from_secs(60), faults, recovers: false, flaw: None }
+        Self {
+            nodes: 3,
+            voters: 3,
+            clients: 3,
+            chaos: Duration::from_secs(60),
+            faults,
+            recovers: false,
+            flaw: None,
+            condition: None,
+        }
     }
 }
 
@@ -143,6 +159,10 @@ impl Plan {
                 use Fault::*;
                 let faults = vec![Rewind, Rewind, RewindAll, RewindAll, Kill, Crash, SlowDisk, Duplicate];
                 Self { faults, chaos: plan.chaos * 2, ..plan }
+            }
+            Scenario::Lasting(condition) => {
+                let voters = condition.voters();
+                Self { nodes: voters, voters, clients: 1, condition: Some(condition), ..plan }
             }
             Scenario::Flawed(flaw) => match flaw {
                 Flaw::AcknowledgeBeforeSync | Flaw::ForgetVotes | Flaw::ResumeLeadership => {

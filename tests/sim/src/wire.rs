@@ -16,7 +16,10 @@ use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::sync::mpsc;
 
-use crate::stream::{Pipe, Reader, Writer};
+use crate::{
+    bottleneck::Bottleneck,
+    stream::{Pipe, Reader, Writer},
+};
 
 /// Shortest time that anything takes on its way.
 const LEAST_LATENCY: Duration = Duration::from_micros(200);
@@ -44,7 +47,7 @@ pub(crate) enum Cargo {
 }
 
 impl Cargo {
-    fn pipe(&self) -> &Pipe {
+    pub(crate) fn pipe(&self) -> &Pipe {
         match self {
             Self::Open(pipe, _) | Self::Bytes(pipe, _) | Self::Finish(pipe) | Self::Reset(pipe) => pipe,
         }
@@ -63,6 +66,9 @@ enum Condition {
 struct Link {
     condition: Condition,
     slowest: Duration,
+    /// Added to the time of every message.
+    delay: Duration,
+    bottleneck: Option<Bottleneck>,
     /// By when it arrives, then in the order sent.
     under_way: BTreeMap<(Duration, u64), Cargo>,
     /// Held, or lost and to be sent again.
@@ -107,7 +113,25 @@ impl Wire {
 
     /// A step begins that ends at this time.
     pub(crate) fn tick(&self, now: Duration) {
-        self.0.lock().now = now;
+        let inner = &mut *self.0.lock();
+        inner.now = now;
+        let mut sent = Vec::new();
+        for (ends, link) in &mut inner.links {
+            while let Some((at, cargo)) = link.bottleneck.as_mut().and_then(|bottleneck| bottleneck.pop(now)) {
+                sent.push((*ends, at + link.delay, cargo));
+            }
+        }
+        sent.into_iter().for_each(|((from, to), due, cargo)| inner.place(from, to, due, cargo));
+    }
+
+    /// The simulation's time. A host's own clock starts again when the host restarts.
+    pub(crate) fn now(&self) -> Duration {
+        self.0.lock().now
+    }
+
+    /// Gives a link a fixed delay and a bandwidth in bytes per second, for the rest of the run.
+    pub(crate) fn shape(&self, from: u64, to: u64, delay: Duration, bandwidth: Option<u32>) {
+        self.change(from, to, |link| (link.delay, link.bottleneck) = (delay, bandwidth.map(Bottleneck::new)));
     }
 
     /// The streams that others open to this host; refused to them once the receiver is gone.
@@ -244,6 +268,8 @@ impl Inner {
         let new = || Link {
             condition: Condition::Whole,
             slowest: self.slowest,
+            delay: Duration::ZERO,
+            bottleneck: None,
             under_way: BTreeMap::new(),
             waiting: VecDeque::new(),
         };
@@ -254,11 +280,12 @@ impl Inner {
         let chance: f64 = self.rng.random();
         let now = self.now;
         let link = self.link(from, to);
-        match link.condition {
-            Condition::Cut | Condition::Held => link.waiting.push_back(cargo),
-            Condition::Whole => {
+        match (link.condition, &mut link.bottleneck) {
+            (Condition::Cut | Condition::Held, _) => link.waiting.push_back(cargo),
+            (Condition::Whole, Some(bottleneck)) => bottleneck.push(cargo),
+            (Condition::Whole, None) => {
                 let part = (-(1.0 - chance).ln() * MEAN_LATENCY).min(1.0);
-                let due = now + LEAST_LATENCY + link.slowest.saturating_sub(LEAST_LATENCY).mul_f64(part);
+                let due = now + link.delay + LEAST_LATENCY + link.slowest.saturating_sub(LEAST_LATENCY).mul_f64(part);
                 self.place(from, to, due, cargo);
             }
         }

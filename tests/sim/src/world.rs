@@ -23,6 +23,7 @@ use crate::{
     hosts::Hosts,
     invariants::{one_leader_a_term, quorum_reforms, survival, voters_stay},
     life::live,
+    liveness::Probes,
     plan::Plan,
     recovery::{Before, SURVIVOR},
     report::Report,
@@ -54,6 +55,7 @@ pub(crate) struct World {
     pub(crate) weather: Weather,
     pub(crate) wire: Wire,
     pub(crate) history: History,
+    pub(crate) probes: Probes,
     pub(crate) machines: BTreeMap<u64, Arc<Machine>>,
     pub(crate) seen: BTreeMap<u64, Seen>,
     pub(crate) nodes: Mutex<BTreeMap<u64, Arc<Node>>>,
@@ -80,9 +82,15 @@ pub fn run(seed: u64, plan: &Plan) -> Report {
     let gone = |number| drop(world.nodes.lock().remove(&number));
     let mut chaos =
         Chaos::new(&world.machines, &world.weather, gone, |number| world.may_be_lost(number), || world.all_caught_up());
+    let is_imposed_late = seed.is_multiple_of(2);
+    plan.condition.filter(|_| !is_imposed_late).into_iter().for_each(|condition| world.impose(condition));
     if world.found(&mut sim) {
         world.stage.send_replace(Stage::Chaos);
-        world.trouble(&mut sim, &mut chaos);
+        plan.condition.filter(|_| is_imposed_late).into_iter().for_each(|condition| world.impose(condition));
+        match plan.condition {
+            Some(condition) => world.check_liveness(&mut sim, &mut chaos, condition),
+            None => world.trouble(&mut sim, &mut chaos),
+        }
         if plan.recovers {
             world.lose_the_voter(&mut sim, &mut chaos);
             world.trouble(&mut sim, &mut chaos);
@@ -117,6 +125,7 @@ impl World {
             weather: Weather::new(seed),
             wire: Wire::new(seed, LATENCY),
             history: History::default(),
+            probes: Probes::default(),
             machines: ids
                 .clone()
                 .map(|id| (id, Arc::new(Machine::new(seed, id, plan.flaw.and_then(Flaw::within)))))

@@ -29,7 +29,8 @@ where
         let (guard, disk) = (self.0)();
         let media = Media::new(disk, KeyRing::new(KeyId(1), Key::new([7; 32])));
         let timings = Timings::default();
-        let (log, snapshots) = media.open(&Config::default(), &timings).expect("an empty disk opens");
+        let timers = Arc::new(Timers::new(&Config::default()));
+        let (log, snapshots) = media.open(&Config::default(), &timings, &timers).expect("an empty disk opens");
         let published = Arc::new(Published::new(&State::default()));
         Ok((guard, log, Machine::new(published, snapshots, timings.apply)))
     }

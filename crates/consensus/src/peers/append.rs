@@ -1,10 +1,10 @@
 //! One stream of append requests over a channel, and its answers: [`answers`]. A channel on which no answer is due at the
 //! end is [`Kept`] for the next stream, so that a heartbeat costs a frame each way, and no opening.
 
-use std::{collections::VecDeque, pin::pin, sync::Arc, time::Duration};
+use std::{collections::VecDeque, pin::pin, sync::Arc};
 
 use futures::{Stream, StreamExt};
-use net::channel;
+use net::{NodeId, channel};
 use openraft::{
     errors::RPCError,
     raft::{AppendEntriesRequest, StreamAppendResult},
@@ -15,30 +15,36 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{CallError, RETRY_PAUSE, broken, unwrap_reply};
-use crate::{codec, convert, types::TypeConfig, wire};
-
-/// How long a follower may leave a request unanswered before the channel is given up: many slow disk syncs.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+use super::{CallError, Peer, RETRY_PAUSE, broken, unwrap_reply};
+use crate::{
+    codec, convert,
+    transfer::{LARGE_BYTES, REPORT_PERIOD, STALL_LIMIT, Transfers},
+    types::TypeConfig,
+    wire,
+};
 
 /// The channel of a stream that ended with every answer received; at most one.
 pub(super) type Kept = Arc<Mutex<Option<(channel::Receiver, channel::Sender)>>>;
 
-/// When each request was sent that has no answer yet.
-type Waiting = Arc<Mutex<VecDeque<Instant>>>;
+/// The send time and size of each unanswered request.
+type Waiting = Arc<Mutex<VecDeque<(Instant, usize)>>>;
 
 type Answer = Result<wire::AppendResponse, RPCError<TypeConfig>>;
 
 /// Sends what comes in, and gives the answers in their order. Dropping it drops the channel.
-pub(super) fn answers(
-    input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+pub(super) fn answers<S>(
+    peer: &Peer,
+    input: S,
     receiver: channel::Receiver,
     sender: channel::Sender,
-    kept: Kept,
-) -> impl Stream<Item = Answer> + Send {
+) -> impl Stream<Item = Answer> + Send + use<S>
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+{
+    let (follower, transfers, kept) = (peer.id, peer.shared.transfers.clone(), peer.kept.clone());
     let waiting = Waiting::default();
     let pump = Pump { task: tokio::spawn(pump(input, sender, waiting.clone())), ended: false, sender: None };
-    futures::stream::unfold(Some(Exchange { receiver, waiting, pump, kept }), next_answer)
+    futures::stream::unfold(Some(Exchange { follower, transfers, receiver, waiting, pump, kept }), next_answer)
 }
 
 /// The task that sends; ends with the stream of answers.
@@ -70,13 +76,16 @@ async fn pump(
     waiting: Waiting,
 ) -> Option<channel::Sender> {
     while let Some(request) = input.next().await {
-        waiting.lock().push_back(Instant::now());
-        sender.send(&codec::encode(&convert::append_to_wire(request))).await.ok()?;
+        let frame = codec::encode(&convert::append_to_wire(request));
+        waiting.lock().push_back((Instant::now(), frame.len()));
+        sender.send(&frame).await.ok()?;
     }
     Some(sender)
 }
 
 struct Exchange {
+    follower: NodeId,
+    transfers: Arc<Transfers>,
     receiver: channel::Receiver,
     waiting: Waiting,
     pump: Pump,
@@ -103,10 +112,10 @@ async fn next_answer(state: Option<Exchange>) -> Option<(Answer, Option<Exchange
 }
 
 impl Exchange {
-    /// The next answer, or `None` after the last; there is a deadline only while one is due, since an idle channel is
-    /// silent.
+    /// The next reply, or `None` after the last. A request times out only if the follower stops replying on every
+    /// channel. While it replies to heartbeats the connection is delivering data, and sending again would not help.
     async fn receive(&mut self) -> Result<Option<wire::AppendResponse>, CallError> {
-        let Self { receiver, waiting, pump, .. } = self;
+        let Self { follower, transfers, receiver, waiting, pump, .. } = self;
         let mut frame = pin!(receiver.receive());
         let frame = loop {
             // With no answer due, no byte of one has come either: giving up `frame` here loses nothing.
@@ -114,19 +123,24 @@ impl Exchange {
                 return Ok(None);
             }
             tokio::select! {
-                frame = timeout(ANSWER_LIMIT, &mut frame) => if let Ok(frame) = frame {
+                frame = timeout(REPORT_PERIOD, &mut frame) => if let Ok(frame) = frame {
                     break frame?;
                 },
                 () = pump.end(), if !pump.ended => {}
             }
-            let late = waiting.lock().front().is_some_and(|sent| sent.elapsed() >= ANSWER_LIMIT);
-            if late {
-                return Err(CallError::Late(ANSWER_LIMIT));
+            let Some((sent, bytes)) = waiting.lock().front().copied() else { continue };
+            let last_activity = transfers.last_reply(*follower).map_or(sent, |reply| reply.max(sent));
+            if last_activity.elapsed() >= STALL_LIMIT {
+                return Err(CallError::Late(STALL_LIMIT));
+            }
+            if bytes >= LARGE_BYTES {
+                transfers.record_sending();
             }
         };
         // Where the peer ended the channel, what was due stays due.
         let Some(frame) = frame else { return Ok(None) };
         waiting.lock().pop_front();
+        transfers.record_reply(*follower);
         unwrap_reply(&frame).map(Some)
     }
 

@@ -2,19 +2,21 @@
 //! Main function: [`keep`].
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     io,
     sync::Arc,
     time::Duration,
 };
 
-use futures::future::join_all;
 use net::{NodeId, Protocol, calls};
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep, timeout, timeout_at},
+};
 use tracing::{debug, info, warn};
 
-use super::{Memory, judge};
+use super::{Memory, judge, judge_lost_log};
 use crate::{
     codec,
     log::LogStore,
@@ -32,8 +34,12 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// What was heard is written down every so many periods: where all restart at once, this much more may go unnoticed.
 const PERIODS_A_NOTE: u32 = 5;
 
-/// How long one other node may take to answer. Less than an election, which waits for this when all start at once.
-const ANSWER_LIMIT: Duration = Duration::from_millis(400);
+/// How long one round waits for replies. It is short because an election waits for it when all nodes start at once. A
+/// reply that takes longer counts in a later round.
+const ROUND_LIMIT: Duration = Duration::from_millis(400);
+
+/// How long one call may take once its channel is open.
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
 /// Pause before those are asked again who did not answer.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -60,6 +66,8 @@ pub(crate) async fn keep(inner: Arc<Inner>, found: Standing, disk: Standing) {
         standing: Standing { index: 0, ..found },
         told: BTreeMap::new(),
         unanswered: BTreeMap::new(),
+        calls: JoinSet::new(),
+        calling: BTreeMap::new(),
     };
     keeper.prove().await;
     // Nobody hears of more before it is on disk that the node may vote: else it would seem to have been put back at its next start.
@@ -93,6 +101,10 @@ struct Keeper {
     told: BTreeMap<NodeId, Standing>,
     /// Calls that others took and did not answer, since they last did.
     unanswered: BTreeMap<NodeId, u32>,
+    /// At most one call per node.
+    calls: JoinSet<(NodeId, Result<Standing, CallError>)>,
+    /// What each call in flight reports: this node's position, and whether it may vote.
+    calling: BTreeMap<NodeId, (Standing, bool)>,
 }
 
 impl Keeper {
@@ -102,7 +114,11 @@ impl Keeper {
         while self.inner.standings.own() == Memory::Unproven {
             let open: Vec<NodeId> = witnesses(&self.inner).into_iter().filter(|id| !answers.contains_key(id)).collect();
             answers.extend(self.ask(&open).await);
-            let memory = judge(self.inner.id, self.found, membership(&self.inner).get_joint_config(), &answers);
+            let mut holders = self.inner.standings.holders();
+            let memory = match holders.remove(&self.inner.id) && self.found == Standing::default() {
+                true => judge_lost_log(&holders, &answers),
+                false => judge(self.inner.id, self.found, membership(&self.inner).get_joint_config(), &answers),
+            };
             debug!(here = ?self.found, ?answers, ?memory, "this node's disk beside what others know of it");
             match memory {
                 Some(memory) => self.settle(memory).await,
@@ -115,8 +131,8 @@ impl Keeper {
         if let Memory::Rewound(known) = memory {
             warn!(
                 here = ?self.found, ?known,
-                "this node's disk was put back to an older state: it does not vote until the leader has brought it up to date. \
-                 Where no leader comes to be since others were put back too, run `mesh recover` on the one with the newest state"
+                "this node's log was lost, or its disk was put back to an older state: it does not vote until the leader has \
+                 brought it up to date. If no leader is elected because other voters lost data too, run `mesh recover` on the one with the newest state"
             );
         }
         self.inner.remember(memory);
@@ -127,26 +143,35 @@ impl Keeper {
     async fn ask(&mut self, whom: &[NodeId]) -> BTreeMap<NodeId, Standing> {
         let rewound = matches!(self.inner.standings.own(), Memory::Rewound(_));
         let request = codec::encode(&StandingRequest { standing: self.standing, rewound });
-        let call = |id: &NodeId| {
-            let (inner, id, request) = (self.inner.clone(), *id, request.clone());
-            async move { (id, timeout(ANSWER_LIMIT, call(&inner, id, &request)).await) }
-        };
-        let calls: Vec<_> = whom.iter().map(call).collect();
-        let mut known = BTreeMap::new();
-        for (id, answer) in join_all(calls).await {
-            match answer {
-                Ok(Ok(standing)) => {
+        for id in whom.iter().copied() {
+            if let Entry::Vacant(vacant) = self.calling.entry(id) {
+                vacant.insert((self.standing, self.inner.standings.may_vote()));
+                let (inner, request) = (self.inner.clone(), request.clone());
+                self.calls.spawn(async move { (id, call(&inner, id, &request).await) });
+            }
+        }
+        let (mut known, deadline) = (BTreeMap::new(), Instant::now() + ROUND_LIMIT);
+        while let Ok(Some(Ok((id, answer)))) = timeout_at(deadline, self.calls.join_next()).await {
+            let reported = self.calling.remove(&id);
+            let standing = match answer {
+                Ok(standing) => {
                     self.unanswered.remove(&id);
-                    known.insert(id, standing);
+                    standing
                 }
                 // It took the call, and ended it in order: it knows no such question. One that is starting or ending breaks it off.
-                Ok(Err(CallError::NoAnswer)) => {
+                Err(CallError::NoAnswer) => {
                     *self.unanswered.entry(id).or_default() += 1;
-                    if self.is_older(id) {
-                        known.insert(id, Standing::default());
+                    if !self.is_older(id) {
+                        continue;
                     }
+                    Standing::default()
                 }
-                Err(_) | Ok(Err(_)) => {}
+                Err(_) => continue,
+            };
+            known.insert(id, standing);
+            // A report from a node that could not vote yet is repeated once it can.
+            if let Some((reported, true)) = reported {
+                self.told.insert(id, reported);
             }
         }
         known
@@ -168,11 +193,7 @@ impl Keeper {
         let (now, whole) = (self.standing, self.inner.standings.may_vote());
         let news = |id: &NodeId| !whole || self.told.get(id) != Some(&now);
         let news: Vec<_> = others(&self.inner).into_iter().filter(news).collect();
-        let told = self.ask(&news).await;
-        self.told.extend(told.into_keys().map(|id| (id, now)));
-        if !whole {
-            self.told.clear(); // they are to hear when that is over
-        }
+        self.ask(&news).await;
     }
 
     /// A disk that was put back counts as whole again once it has all that was known of it, and its node is no voter: it is
@@ -200,6 +221,7 @@ impl Keeper {
 
     /// Whether what was heard is on disk.
     async fn write(&self) -> bool {
+        self.inner.timers.retain(&others(&self.inner));
         let Some(notes) = self.inner.standings.notes.clone() else { return true };
         self.inner.standings.retain(&others(&self.inner));
         let bytes = self.inner.standings.record();
@@ -233,8 +255,13 @@ pub(crate) fn witnesses(inner: &Inner) -> BTreeSet<NodeId> {
 }
 
 async fn call(inner: &Inner, to: NodeId, request: &[u8]) -> Result<Standing, CallError> {
-    let mut channel = peers::open(&*inner.dial, to, Protocol::Raft, calls::STANDING, ANSWER_LIMIT).await?;
-    peers::unwrap_reply(&peers::exchange(&mut channel, request).await?)
+    let mut channel = peers::open(&*inner.dial, to, Protocol::Raft, calls::STANDING, peers::OPEN_LIMIT).await?;
+    let sent = Instant::now();
+    let reply = timeout(ANSWER_LIMIT, peers::exchange(&mut channel, request)).await;
+    let reply = reply.map_err(|_| CallError::Late(ANSWER_LIMIT))??;
+    // The peer replies from memory, so this is the network's round trip, queueing included.
+    inner.timers.record_round_trip(to, sent.elapsed());
+    peers::unwrap_reply(&reply)
 }
 
 impl Inner {

@@ -97,6 +97,23 @@ async fn a_received_snapshot_counts_before_the_log_has_moved_on_to_its_end() {
     let meta = wire::SnapshotMeta { last: Some(wire::LogId { term: 3, index: 90 }), ..Default::default() };
     let writer = media.snapshots().unwrap().begin(&codec::encode(&meta)).unwrap();
     writer.finish().unwrap();
-    let (log, snapshots) = media.open(&Config::default(), &Timings::default()).unwrap();
+    let (log, snapshots) = media
+        .open(&Config::default(), &Timings::default(), &Arc::new(crate::timers::Timers::new(&Config::default())))
+        .unwrap();
     assert_eq!(keep::found(&log, &snapshots).await.unwrap(), at(0, 90));
+}
+
+#[test]
+fn a_node_that_lost_its_log_votes_only_if_most_peers_confirm_that_it_promised_nothing() {
+    let (nothing, promised) = (Standing::default(), Standing { term: 2, index: 40 });
+    let cases: [(&[(u64, Standing)], Option<Memory>); 4] = [
+        (&[], None),
+        (&[(2, nothing)], None),
+        (&[(2, nothing), (3, nothing)], Some(Memory::Whole)),
+        (&[(3, promised)], Some(Memory::Rewound(promised))),
+    ];
+    for (replies, expected) in cases {
+        let answers = replies.iter().map(|(id, standing)| (NodeId(*id), *standing)).collect();
+        assert_eq!(judge_lost_log(&[2, 3].map(NodeId).into(), &answers), expected, "{replies:?}");
+    }
 }

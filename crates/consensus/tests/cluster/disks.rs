@@ -77,15 +77,13 @@ async fn a_full_disk_refuses_writes_and_reads_go_on_also_after_a_restart() {
     let failed = write_on(node, 0, &"x".repeat(20_000)).await;
     assert!(matches!(failed, store::WriteError::Full(_)), "{failed:?}");
     assert!(value(node, "key/1").await.is_some(), "reads go on");
-    let snapshot = tokio::time::timeout(PATIENCE, node.snapshot_now()).await.expect("it says that there is no room");
-    assert!(matches!(snapshot, Err(consensus::MembershipError::Refused(_))), "{snapshot:?}");
     disk.kill();
     let disk = disk.restart();
     let node = start_on(&cluster.board, NodeId(1), &disk, config).await;
     wait_leader(&node).await;
     assert!(value(&node, "key/1").await.is_some(), "so do they after a restart");
-    let refused = node.propose(put(1 << 64, "late", "value", vec![])).await;
-    assert!(matches!(refused, Err(store::WriteError::Full(_))), "{refused:?}");
+    let refused = write_on(&node, 1 << 64, &"x".repeat(20_000)).await;
+    assert!(matches!(refused, store::WriteError::Full(_)), "{refused:?}");
     disk.set_faults(Faults::default());
     let written = async {
         while node.propose(put(2 << 64, "late", "value", vec![])).await.is_err() {
@@ -94,4 +92,43 @@ async fn a_full_disk_refuses_writes_and_reads_go_on_also_after_a_restart() {
     };
     tokio::time::timeout(PATIENCE, written).await.expect("room is noticed");
     assert!(disk.list().expect("live").iter().any(|name| name.starts_with("log-")));
+}
+
+/// A lone voter with 8 MB of free space beside what it has reserved.
+async fn small_disk() -> Cluster {
+    let cluster = Cluster::start(1).await;
+    let disk = &cluster.disks[0];
+    disk.set_faults(Faults { capacity: Some(disk.used() + 8_000_000), ..Faults::default() });
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_fills_its_disk_is_compacted_and_no_write_fails() {
+    let (cluster, value) = (small_disk().await, "x".repeat(500_000));
+    for request in 0..60 {
+        let written = cluster.nodes[0].propose(put(request, "one key", &value, vec![])).await;
+        assert!(written.is_ok(), "write {request}: {written:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_that_fill_the_disk_can_be_deleted_and_then_writes_resume() {
+    let cluster = small_disk().await;
+    let node = &cluster.nodes[0];
+    let failed = write_on(node, 0, &"x".repeat(500_000)).await;
+    assert!(matches!(failed, store::WriteError::Full(_)), "{failed:?}");
+    let view = node.read(Freshness::Any).await.unwrap();
+    for (number, record) in (1 << 64..).zip(view.range("key/", None)) {
+        let delete = Command { request: RequestId(number), guards: vec![], ops: vec![Op::Delete(record.key.clone())] };
+        node.propose(delete).await.expect("deletes are accepted on a full disk");
+    }
+    node.propose(put(2 << 64, "late", "value", vec![])).await.expect("the write waits for compaction");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_that_does_not_fit_is_reported() {
+    let cluster = Cluster::start(1).await;
+    cluster.disks[0].set_faults(Faults { capacity: Some(0), ..Faults::default() });
+    let snapshot = tokio::time::timeout(PATIENCE, cluster.nodes[0].snapshot_now()).await.expect("it does not hang");
+    assert!(matches!(snapshot, Err(consensus::MembershipError::Refused(_))), "{snapshot:?}");
 }

@@ -245,3 +245,25 @@ async fn members_change_after_a_rest_whenever_it_ends() {
         leader.change_voters(voters).await.unwrap_or_else(|error| panic!("promoted, turn {turn}: {error}"));
     }
 }
+
+#[tokio::test]
+async fn a_voter_removed_while_it_was_away_hides_its_state_until_it_has_caught_up() {
+    let cluster = Cluster::start(3).await;
+    let leader = &cluster.nodes[cluster.leader().expect("it was founded")];
+    let away = cluster.nodes.iter().find(|node| node.id() != leader.id()).expect("there are three");
+    away.propose(put(1, "old", "value", vec![])).await.unwrap();
+    cluster.board.unplug(away.id());
+    leader.remove(away.id()).await.unwrap();
+    leader.propose(put(2, "new", "value", vec![])).await.unwrap();
+    cluster.board.plug(away);
+    assert!(away.status().voters.contains(&away.id()), "its own log still names it a voter");
+
+    let revision = leader.read(Freshness::Any).await.unwrap().revision();
+    away.set_in_group(false, revision);
+    assert_eq!(away.status(), consensus::Status::default());
+    assert!(away.read(Freshness::Any).await.unwrap().get("old").is_none());
+
+    leader.add_learner(away.id()).await.unwrap();
+    wait(|| away.status().learners.contains(&away.id())).await;
+    assert!(away.read(Freshness::Any).await.unwrap().get("new").is_some());
+}

@@ -44,6 +44,22 @@ struct Writer {
     generation: u64,
     witness_ready: bool,
     reserve: Reserve,
+    /// The size of the last attempt to reserve space for a snapshot. A failed attempt is repeated only when the size
+    /// changes or files were removed, because it fills the disk for a moment.
+    attempted: Option<u64>,
+}
+
+/// Space released for a snapshot. The log reserves it again when this is dropped.
+#[derive(Debug)]
+pub struct SnapshotSpace<'a>(&'a Log);
+
+impl Drop for SnapshotSpace<'_> {
+    fn drop(&mut self) {
+        let mut writer = self.0.writer.lock();
+        writer.reserve.end_snapshot(self.0.disk.as_ref());
+        writer.attempted = None;
+        self.0.inner.lock().room = room(&writer.reserve);
+    }
 }
 
 impl Log {
@@ -62,7 +78,7 @@ impl Log {
         let mut inner = Inner::new(found, keys, salts);
         let reserve = Reserve::open(disk.as_ref(), config.reserve_bytes)?;
         inner.room = room(&reserve);
-        let writer = Writer { generation, witness_ready: false, reserve };
+        let writer = Writer { generation, witness_ready: false, reserve, attempted: None };
         let (writer, inner, observer) = (Mutex::new(writer), Mutex::new(inner), OnceLock::new());
         Ok((Arc::new(Self { disk, config, writer, inner, observer }), report))
     }
@@ -189,6 +205,28 @@ impl Log {
         inner.full || inner.room == Room::Low
     }
 
+    /// Sets how many bytes are reserved for the next snapshot, from the next sync on. Without them a log that fills its
+    /// disk could never be compacted.
+    pub fn reserve_for_snapshot(&self, bytes: u64) {
+        self.inner.lock().snapshot_bytes = bytes;
+    }
+
+    /// Releases the reserved space while a snapshot is written. Blocks while a sync is running, and so does dropping the
+    /// result.
+    #[must_use]
+    pub fn release_for_snapshot(&self) -> SnapshotSpace<'_> {
+        let mut writer = self.writer.lock();
+        let is_full = self.is_full();
+        writer.reserve.begin_snapshot(self.disk.as_ref(), is_full);
+        let mut inner = self.inner.lock();
+        inner.room = room(&writer.reserve);
+        if is_full {
+            // Only whole segments are freed, and never the newest one.
+            inner.close_segment();
+        }
+        SnapshotSpace(self)
+    }
+
     /// Index of the first of the newest records that are at most so many and so many bytes together. Takes time in
     /// proportion to their number (about 1 ns each).
     #[must_use]
@@ -205,6 +243,10 @@ impl Log {
         let mut writer = self.writer.lock();
         let synced = self.sync_waiting(&mut writer);
         writer.reserve.restore(self.disk.as_ref());
+        let wanted = self.inner.lock().snapshot_bytes;
+        if wanted > 0 && !writer.reserve.is_short() && writer.attempted.replace(wanted) != Some(wanted) {
+            writer.reserve.reserve_for_snapshot(self.disk.as_ref(), wanted);
+        }
         self.inner.lock().room = room(&writer.reserve);
         synced
     }
@@ -274,6 +316,7 @@ impl Log {
             if self.drop_segment(*number).is_err() {
                 break; // the next sync tries again
             }
+            writer.attempted = None;
         }
         Ok(position)
     }

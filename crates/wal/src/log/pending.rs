@@ -49,6 +49,8 @@ pub(super) struct Inner {
     /// The last sync found no room.
     pub(super) full: bool,
     pub(super) room: Room,
+    /// The space that the next snapshot needs, in bytes.
+    pub(super) snapshot_bytes: u64,
     pub(super) failed: Option<Arc<str>>,
 }
 
@@ -87,6 +89,7 @@ impl Inner {
             durable: Position(0),
             full: false,
             room: Room::default(),
+            snapshot_bytes: 0,
             failed: None,
         }
     }
@@ -128,6 +131,11 @@ impl Inner {
         self.rotate_if_due(config.segment_bytes)?;
         self.seal(kind, index, payload);
         Ok(())
+    }
+
+    /// Makes the next change start a new segment.
+    pub(super) fn close_segment(&mut self) {
+        self.ours = false;
     }
 
     pub(super) fn rotate_if_due(&mut self, segment_bytes: u64) -> Result<(), AppendError> {

@@ -1,0 +1,48 @@
+//! Hides the state of a node that the cluster has removed from the Raft group. Main type: [`Removal`].
+//!
+//! The leader stops replicating to a node before that node can read of its removal, and the node may be off at the time.
+//! Its log then says forever that it is a voter. Other members tell it the truth, and it must look like any other node
+//! without a log until a leader has brought it up to date again.
+
+use store::{Revision, State, View};
+
+use crate::node::{Inner, Node};
+
+/// What other members have reported about this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Removal {
+    /// The newest revision at which this node was known to be outside the group.
+    revision: Revision,
+    /// Whether it is still outside.
+    is_removed: bool,
+}
+
+impl Node {
+    /// Reports whether this node belongs to the Raft group at `revision` of the cluster's state.
+    pub fn set_in_group(&self, in_group: bool, revision: Revision) {
+        self.inner.removal.send_if_modified(|removal| {
+            let revision = if in_group { removal.revision } else { revision };
+            let now = Removal { revision, is_removed: !in_group };
+            std::mem::replace(removal, now) != now
+        });
+    }
+}
+
+impl Inner {
+    /// Whether this node's state predates its removal.
+    pub(crate) fn is_obsolete(&self) -> bool {
+        // A node that never held the log has nothing to hide.
+        (1..self.removal.borrow().revision.0).contains(&self.published.view().revision().0)
+    }
+
+    /// A node that was added again may be needed for an election before it has caught up.
+    pub(crate) fn may_campaign(&self) -> bool {
+        let is_removed = self.removal.borrow().is_removed;
+        self.standings.may_vote() && !(is_removed && self.is_obsolete())
+    }
+
+    /// The state that readers get: empty while it is obsolete.
+    pub(crate) fn visible_view(&self) -> View {
+        if self.is_obsolete() { State::default().view() } else { self.published.view() }
+    }
+}
