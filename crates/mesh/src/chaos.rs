@@ -6,8 +6,10 @@
 
 mod compose;
 pub(crate) mod flags;
+pub(crate) mod forwarder;
 mod hooks;
 mod kept;
+mod links;
 mod place;
 mod rules;
 pub(crate) mod storm;
@@ -66,6 +68,22 @@ pub(crate) enum Kind {
         /// How many of a thousand, each way.
         per_mille: u16,
     },
+    /// Packets between nodes arrive late.
+    Delay {
+        /// Which packets.
+        cut: Cut,
+        /// The delay in each direction, in milliseconds.
+        delay_millis: u64,
+    },
+    /// The links between nodes have a limited rate.
+    Bandwidth {
+        /// Which packets.
+        cut: Cut,
+        /// The rate of each direction between two nodes.
+        bits_per_second: u64,
+    },
+    /// The node has another IP address, as after a new DHCP lease.
+    Readdress,
     /// The log's disk takes its time.
     SlowDisk {
         /// How much longer each sync takes, in milliseconds.
@@ -121,6 +139,16 @@ const ROWS: &[Row] = &[
     // Packet filter rules in the nodes' network namespaces; healed by making the rules of what is still on.
     Row { name: "partition", is: |kind| matches!(kind, Kind::Partition(_)), begin: settled, end: settled },
     Row { name: "loss", is: |kind| matches!(kind, Kind::Loss { .. }), begin: settled, end: settled },
+    // A forwarder per node holds packets back; it exits when no such fault is left.
+    Row { name: "delay", is: |kind| matches!(kind, Kind::Delay { .. }), begin: settled, end: settled },
+    Row { name: "bandwidth", is: |kind| matches!(kind, Kind::Bandwidth { .. }), begin: settled, end: settled },
+    // Healing is a second address change, back to the original one.
+    Row {
+        name: "readdress",
+        is: |kind| *kind == Kind::Readdress,
+        begin: |target, fault| target.readdress(&fault.node, true),
+        end: |target, fault| target.readdress(&fault.node, false),
+    },
     // A file that the node reads before each sync; healed by its removal.
     Row { name: "slow-disk", is: |kind| matches!(kind, Kind::SlowDisk { .. }), begin: settled, end: settled },
     // The same file, which the node looks at every half second. Of a process that starts meanwhile the clock is right.
@@ -162,12 +190,19 @@ impl Kind {
         self.row().map_or("", |row| row.name)
     }
 
+    /// The packets that a network fault affects.
+    fn cut(&self) -> Option<&Cut> {
+        match self {
+            Self::Partition(cut) | Self::Loss { cut, .. } | Self::Delay { cut, .. } | Self::Bandwidth { cut, .. } => {
+                Some(cut)
+            }
+            _ => None,
+        }
+    }
+
     /// Other nodes that it names.
     fn others(&self) -> &[String] {
-        match self {
-            Self::Partition(cut) | Self::Loss { cut, .. } => &cut.from,
-            _ => &[],
-        }
+        self.cut().map_or(&[], |cut| &cut.from)
     }
 }
 
@@ -180,6 +215,9 @@ impl fmt::Display for Kind {
             Self::Kill { only } | Self::Pause { only } => f.write_str(&part(only)),
             Self::Partition(cut) => write!(f, "{cut}"),
             Self::Loss { cut, per_mille } => write!(f, " of {} %{cut}", f64::from(*per_mille) / 10.0),
+            Self::Delay { cut, delay_millis } => write!(f, " of {delay_millis} ms{cut}"),
+            Self::Bandwidth { cut, bits_per_second } => write!(f, " of {} kbit/s{cut}", bits_per_second / 1000),
+            Self::Readdress => Ok(()),
             Self::SlowDisk { delay_millis } => write!(f, " by {delay_millis} ms a sync"),
             Self::Clock { ahead_millis } => {
                 let way = if *ahead_millis < 0 { "behind" } else { "ahead" };
@@ -241,7 +279,9 @@ impl Chaos {
         kept.faults.push(fault.clone());
         kept.save()?;
         self.settle(&kept.faults)?;
-        (fault.kind.row()?.begin)(&self.target, fault)
+        (fault.kind.row()?.begin)(&self.target, fault)?;
+        // The rules of other faults name the node by its address.
+        if fault.kind == Kind::Readdress { self.settle(&kept.faults) } else { Ok(()) }
     }
 
     /// Undoes what is chosen; returns it.
@@ -266,6 +306,7 @@ impl Chaos {
         let places = self.target.places()?;
         for place in places.iter().filter(|place| place.namespace.exists()) {
             rules::install(place, &rules::of(place, &places, faults))?;
+            links::install(place, &self.target.folder(), &links::of(place, &places, faults))?;
             Hooks::of(&place.name, faults).write(&place.hooks)?;
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! `cargo xtask soak`: hours of faults on five nodes under load, and a judge at the end.
 //!
 //! What breaks and judges is `examples/soak` of `tests/cluster`; this builds it with the binary under test. Its exit code is
-//! a failure where anything was lost or wrong.
+//! a failure where anything was lost or wrong, or if no write was acknowledged for 30 s while a quorum was connected.
 
 use anyhow::{Context, Result};
 use std::process::Command;

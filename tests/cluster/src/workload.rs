@@ -8,6 +8,7 @@ mod dice;
 mod history;
 mod judge;
 mod report;
+mod stalls;
 mod start;
 mod watcher;
 mod writer;

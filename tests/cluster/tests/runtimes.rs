@@ -99,7 +99,8 @@ fn nodes_have_runtimes_and_clouds_of_others() {
     });
     steps.step("it goes on while its node's process starts anew, now in a cloud", || {
         let config = sandbox.home("node-1").with_file_name("config.yaml");
-        fs::write(config, "cloudProvider: external\nproviderId: test://1\n")?;
+        let address = sandbox.address("node-1")?;
+        fs::write(config, format!("cloudProvider: external\nproviderId: test://1\nadvertise: [{address}]\n"))?;
         sandbox.dev("kill node-1 --only mesh")?;
         sandbox.dev("start node-1")?;
         all(&kubectl, GOES_ON)

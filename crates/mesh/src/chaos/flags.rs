@@ -1,5 +1,6 @@
 //! The command line of `mesh chaos`. Main type: [`ChaosCommand`].
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
@@ -42,6 +43,14 @@ pub(crate) enum ChaosCommand {
         #[command(flatten)]
         cluster: Cluster,
     },
+    /// Hold a node's packets back; started by `delay` and `bandwidth`
+    #[command(hide = true)]
+    Forward {
+        /// The node's network namespace
+        namespace: PathBuf,
+        /// The file that lists its links
+        links: PathBuf,
+    },
 }
 
 /// What breaks.
@@ -80,6 +89,31 @@ pub(crate) enum FaultCommand {
         percent: u16,
         #[command(flatten)]
         cut: CutFlags,
+        #[command(flatten)]
+        at: Where,
+    },
+    /// Delay the packets between a node and others
+    Delay {
+        /// The delay in each direction; the round trip grows by twice as much
+        #[arg(long, value_name = "PERIOD", default_value = "50ms", value_parser = period)]
+        by: Duration,
+        #[command(flatten)]
+        cut: CutFlags,
+        #[command(flatten)]
+        at: Where,
+    },
+    /// Limit the bandwidth between a node and others
+    Bandwidth {
+        /// The rate in each direction, per pair of nodes: 500kbit, 10mbit
+        #[arg(long, default_value = "1mbit", value_parser = rate)]
+        rate: u64,
+        #[command(flatten)]
+        cut: CutFlags,
+        #[command(flatten)]
+        at: Where,
+    },
+    /// Give a node of `mesh dev` another IP address, as a DHCP server would; healing gives the old one back
+    Readdress {
         #[command(flatten)]
         at: Where,
     },
@@ -168,6 +202,12 @@ impl FaultCommand {
             Self::Pause { only, all, at } => (Kind::Pause { only: (!all).then_some(only) }, at),
             Self::Partition { cut, at } => (Kind::Partition(cut.into()), at),
             Self::Loss { percent, cut, at } => (Kind::Loss { cut: cut.into(), per_mille: percent }, at),
+            Self::Delay { by, cut, at } => {
+                let delay_millis = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
+                (Kind::Delay { cut: cut.into(), delay_millis }, at)
+            }
+            Self::Bandwidth { rate, cut, at } => (Kind::Bandwidth { cut: cut.into(), bits_per_second: rate }, at),
+            Self::Readdress { at } => (Kind::Readdress, at),
             Self::SlowDisk { delay, at } => {
                 let delay_millis = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
                 (Kind::SlowDisk { delay_millis }, at)
@@ -184,6 +224,15 @@ fn per_mille(text: &str) -> Result<u16> {
     ensure!((0.1..=100.0).contains(&percent), wrong());
     // 1 to 1000, as was just checked.
     Ok((percent * 10.0).round() as u16)
+}
+
+/// A number with the unit kbit, mbit or gbit, in bits per second.
+fn rate(text: &str) -> Result<u64> {
+    let units = [("kbit", 1_000), ("mbit", 1_000_000), ("gbit", 1_000_000_000)];
+    let text = text.to_ascii_lowercase();
+    let bits =
+        units.iter().find_map(|(unit, factor)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(*factor));
+    bits.filter(|bits| *bits > 0).ok_or_else(|| anyhow!("give a rate such as 500kbit, 10mbit or 1gbit"))
 }
 
 /// A number with the unit ms, s, m or h.
@@ -232,6 +281,9 @@ mod tests {
             [600_000, 600_000, -600_000, 63_072_000_000,]
         );
         assert_eq!([shift("0s"), shift("--1s"), shift("-"), shift("17521h")], [None; 4]);
+        let rate = |text| rate(text).ok();
+        assert_eq!([rate("500kbit"), rate("10Mbit"), rate("1gbit")], [500_000, 10_000_000, 1_000_000_000].map(Some));
+        assert_eq!([rate("0mbit"), rate("10"), rate("mbit"), rate("99999999999999gbit")], [None; 4]);
         let part = |text| per_mille(text).ok();
         assert_eq!([part("5"), part("0.5"), part("100"), part("10%")], [50, 5, 1000, 100].map(Some));
         assert_eq!([part("0"), part("101"), part("x"), part("NaN")], [None; 4]);

@@ -37,7 +37,7 @@ pub(super) fn of(place: &Place, places: &[Place], faults: &[Fault]) -> Vec<Rule>
             Kind::Loss { cut, per_mille } => (cut, *per_mille),
             _ => continue,
         };
-        for from in places.iter().filter(|from| from.name != place.name && dropped(fault, cut, &from.name, &place.name))
+        for from in places.iter().filter(|from| from.name != place.name && affects(fault, cut, &from.name, &place.name))
         {
             rules.push(Rule { from: from.address, per_mille });
         }
@@ -46,7 +46,7 @@ pub(super) fn of(place: &Place, places: &[Place], faults: &[Fault]) -> Vec<Rule>
 }
 
 /// Whether a fault concerns packets from one node to another.
-fn dropped(fault: &Fault, cut: &Cut, from: &str, to: &str) -> bool {
+pub(super) fn affects(fault: &Fault, cut: &Cut, from: &str, to: &str) -> bool {
     let named = |other: &str| cut.from.is_empty() || cut.from.iter().any(|name| name == other);
     let inward = to == fault.node && named(from) && cut.way != Way::Out;
     let outward = from == fault.node && named(to) && cut.way != Way::In;
@@ -71,6 +71,11 @@ fn text(rules: &[Rule]) -> String {
 
 /// Puts the rules in force.
 pub(super) fn install(place: &Place, rules: &[Rule]) -> Result<()> {
+    nft(place, &text(rules))
+}
+
+/// Runs nftables commands in the node's network namespace.
+pub(super) fn nft(place: &Place, commands: &str) -> Result<()> {
     let mut child = Command::new("nsenter")
         .arg(format!("--net={}", place.namespace.display()))
         .args(["nft", "-f", "-"])
@@ -79,7 +84,7 @@ pub(super) fn install(place: &Place, rules: &[Rule]) -> Result<()> {
         .stderr(Stdio::piped())
         .spawn()
         .context("cannot run nsenter and nft: apt-get install -y util-linux nftables")?;
-    child.stdin.take().context("it has an input")?.write_all(text(rules).as_bytes())?;
+    child.stdin.take().context("it has an input")?.write_all(commands.as_bytes())?;
     let output = child.wait_with_output()?;
     if !output.status.success() {
         bail!("nft refused on {}: {}", place.name, String::from_utf8_lossy(&output.stderr).trim());

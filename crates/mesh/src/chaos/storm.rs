@@ -103,7 +103,7 @@ async fn storm(chaos: &Chaos, names: &[String], period: Duration, report: &mut R
     let mut dice = StdRng::seed_from_u64(report.seed);
     let started = Instant::now();
     while report.survived && started.elapsed() < period {
-        let (node, kind, seconds) = draw(&mut dice, names);
+        let (node, kind, seconds) = draw(&mut dice, names, chaos.target().can_readdress());
         let fault = Fault { node, kind, since: unix_now(), until: None };
         let episode = suffer(chaos, names, fault, Duration::from_secs(seconds), started).await?;
         report.survived = episode.well_after.is_some();
@@ -116,7 +116,7 @@ async fn storm(chaos: &Chaos, names: &[String], period: Duration, report: &mut R
 }
 
 /// A fault by the dice: as many draws each time, so that a seed is a sequence of faults.
-fn draw(dice: &mut StdRng, names: &[String]) -> (String, Kind, u64) {
+fn draw(dice: &mut StdRng, names: &[String], can_readdress: bool) -> (String, Kind, u64) {
     let node = names.choose(dice).cloned().unwrap_or_default();
     let other = names.iter().filter(|name| **name != node).collect::<Vec<_>>().choose(dice).map(|name| (*name).clone());
     let seconds = dice.random_range(FAULT_SECONDS);
@@ -124,12 +124,15 @@ fn draw(dice: &mut StdRng, names: &[String]) -> (String, Kind, u64) {
     let from = Vec::from_iter(other.filter(|_| dice.random_bool(0.3)));
     let only = Part::ALL.choose(dice).copied();
     let whole = dice.random_bool(0.5);
-    let kind = match dice.random_range(0..6) {
+    let kind = match dice.random_range(0..9) {
         0 => Kind::Kill { only: only.filter(|_| !whole) },
         1 => Kind::Pause { only: (!whole).then_some(Part::Mesh) },
         2 => Kind::Partition(Cut { from, way }),
         3 => Kind::Loss { cut: Cut { from, way }, per_mille: 50 },
         4 => Kind::SlowDisk { delay_millis: 500 },
+        5 => Kind::Delay { cut: Cut { from, way }, delay_millis: 150 },
+        6 => Kind::Bandwidth { cut: Cut { from, way }, bits_per_second: 1_000_000 },
+        7 if can_readdress => Kind::Readdress,
         _ => Kind::Clock { ahead_millis: if whole { CLOCK_SHIFT_MILLIS } else { -CLOCK_SHIFT_MILLIS } },
     };
     (node, kind, seconds)

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use nix::sys::signal::Signal;
 
 use super::compose::Compose;
@@ -104,6 +104,22 @@ impl Target {
         match self {
             Self::Dev(sandbox) => sandbox.node(node)?.start(None),
             Self::Compose(compose) => compose.start(node),
+        }
+    }
+
+    /// Whether its nodes can be given other addresses.
+    pub(super) fn can_readdress(&self) -> bool {
+        matches!(self, Self::Dev(sandbox) if sandbox.nodes().all(|node| node.spare_address().is_ok()))
+    }
+
+    /// Moves a node to its spare address, or back.
+    pub(super) fn readdress(&self, node: &str, to_spare: bool) -> Result<()> {
+        match self {
+            Self::Dev(sandbox) => sandbox.node(node)?.readdress(to_spare),
+            Self::Compose(_) if to_spare => {
+                bail!("Docker assigns containers' addresses: use readdress with `mesh dev`")
+            }
+            Self::Compose(_) => Ok(()),
         }
     }
 

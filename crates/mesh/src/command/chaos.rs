@@ -1,4 +1,4 @@
-//! `mesh chaos kill|pause|partition|loss|slow-disk|clock|heal|status|run`.
+//! `mesh chaos kill|pause|partition|loss|delay|bandwidth|readdress|slow-disk|clock|heal|status|run`.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::chaos::flags::{ChaosCommand, Cluster, Where};
 use crate::chaos::storm::{self, interruption};
-use crate::chaos::{Chaos, Fault, Kind, Target, same};
+use crate::chaos::{Chaos, Fault, Kind, Target, forwarder, same};
 use crate::text::{Output, age, table};
 
 /// What is said where no fault is on.
@@ -23,6 +23,7 @@ pub(crate) async fn run(command: ChaosCommand) -> Result<()> {
         }
         ChaosCommand::Heal { node, cluster } => heal(&open(&cluster)?, node.as_deref(), cluster.output),
         ChaosCommand::Status { cluster } => status(&open(&cluster)?, cluster.output),
+        ChaosCommand::Forward { namespace, links } => forwarder::run(&namespace, &links).await,
         ChaosCommand::Run { minutes, seed, cluster } => {
             let period = Duration::from_secs(minutes.saturating_mul(60));
             storm::run(&open(&cluster)?, period, seed.unwrap_or_else(rand::random), cluster.output).await
@@ -64,7 +65,9 @@ async fn make(kind: Kind, at: Where) -> Result<()> {
 
 /// With the full names of nodes.
 fn named(mut kind: Kind, chaos: &Chaos) -> Result<Kind> {
-    if let Kind::Partition(cut) | Kind::Loss { cut, .. } = &mut kind {
+    if let Kind::Partition(cut) | Kind::Loss { cut, .. } | Kind::Delay { cut, .. } | Kind::Bandwidth { cut, .. } =
+        &mut kind
+    {
         cut.from = cut.from.iter().map(|node| chaos.target().name_of(node)).collect::<Result<_>>()?;
     }
     Ok(kind)

@@ -149,6 +149,15 @@ fn unname(namespace: &str) -> Result<()> {
     Ok(())
 }
 
+/// Replaces a node's address. The kernel drops the default route along with the old one.
+pub(super) fn set_address(sandbox: &Sandbox, node: &Node<'_>, address: Ipv4Addr) -> Result<()> {
+    let gateway = subnet::gateway(sandbox.subnet);
+    let lines = format!(
+        "address flush dev eth0 scope global\naddress add {address}/24 dev eth0\nroute replace default via {gateway}\n"
+    );
+    ip_in(&node.namespace(), &lines)
+}
+
 /// Takes a node's cable out, or puts it back.
 pub(super) fn plug(sandbox: &Sandbox, node: &Node<'_>, plugged: bool) -> Result<()> {
     let state = if plugged { "up" } else { "down" };

@@ -90,7 +90,31 @@ impl Node<'_> {
 
     /// Its address.
     pub(crate) fn address(&self) -> Ipv4Addr {
-        subnet::address(self.sandbox.subnet, self.number)
+        let spare = self.spare_address().ok().filter(|_| self.readdressed_marker().exists());
+        spare.unwrap_or_else(|| subnet::address(self.sandbox.subnet, self.number))
+    }
+
+    /// The address that `mesh chaos readdress` gives it.
+    pub(crate) fn spare_address(&self) -> Result<Ipv4Addr> {
+        ensure!(!self.sandbox.dual_stack, "nodes of a dual-stack sandbox advertise fixed addresses");
+        subnet::spare_address(self.sandbox.subnet, self.number).context("only node-1 to node-44 have a spare address")
+    }
+
+    /// Exists while it has its spare address.
+    fn readdressed_marker(&self) -> PathBuf {
+        self.sandbox.run().join(format!("{}.readdressed", self.name()))
+    }
+
+    /// Moves it to its spare address, or back, while its processes keep running.
+    pub(crate) fn readdress(&self, to_spare: bool) -> Result<()> {
+        let marker = self.readdressed_marker();
+        if to_spare == marker.exists() {
+            return Ok(());
+        }
+        let address = if to_spare { self.spare_address()? } else { subnet::address(self.sandbox.subnet, self.number) };
+        network::set_address(self.sandbox, self, address)?;
+        if to_spare { fs::write(&marker, "") } else { fs::remove_file(&marker) }
+            .with_context(|| marker.display().to_string())
     }
 
     fn home(&self) -> PathBuf {
@@ -210,10 +234,12 @@ impl Node<'_> {
             None => command.arg("up"),
             Some(line) => command.args(line.split_whitespace().skip_while(|word| *word == "mesh")),
         };
-        command.args(["--name", &self.name(), "--advertise", &self.address().to_string()]);
+        command.args(["--name", &self.name()]);
         command.arg("--data-dir").arg(self.data_dir()).arg("--state-dir").arg(self.state_dir());
         command.arg("--containerd-socket").arg(self.socket()).arg("--chaos-hooks").arg(self.hooks());
+        // Otherwise the node detects its address, so that it follows `mesh chaos readdress`.
         if self.sandbox.dual_stack {
+            command.args(["--advertise", &self.address().to_string()]);
             command.args(["--advertise", &subnet::beside(self.address()).to_string()]);
             command.env("MESH_POD_RANGES", "[10.42.0.0/16, 'fd00:42::/48']");
             command.env("MESH_SERVICE_RANGES", "[10.43.0.0/16, 'fd00:43::/112']");

@@ -55,6 +55,12 @@ pub(super) fn address(subnet: u8, node: u16) -> Ipv4Addr {
     Ipv4Addr::new(10, 89, subnet, last)
 }
 
+/// The address that `mesh chaos readdress` gives a node. They lie above those of the 200 nodes, so only 44 nodes have one.
+pub(super) fn spare_address(subnet: u8, node: u16) -> Option<Ipv4Addr> {
+    let last = u8::try_from(210 + node).ok().filter(|last| *last < u8::MAX)?;
+    Some(Ipv4Addr::new(10, 89, subnet, last))
+}
+
 /// The IPv6 address beside one of these.
 pub(super) fn beside(address: Ipv4Addr) -> Ipv6Addr {
     let [.., subnet, last] = address.octets();

@@ -20,6 +20,9 @@ pub(crate) struct Fault {
     pub(crate) run: fn(&Sandbox, &mut Dice, &mut NextWrite<'_>) -> Result<()>,
 }
 
+/// The only fault that takes the quorum away: until it first waits for a write.
+pub(crate) const ALL_OFF: &str = "everything off and on";
+
 /// All kinds; the first is the one that fail-over is measured with.
 pub(crate) const FAULTS: &[Fault] = &[
     Fault { name: "leader killed", is_failover: true, run: kill_leader },
@@ -76,7 +79,42 @@ pub(crate) const FAULTS: &[Fault] = &[
         run: |sandbox, dice, next| part(sandbox, "dataplane", dice, next),
     },
     Fault { name: "clock off", is_failover: false, run: clock_off },
-    Fault { name: "everything off and on", is_failover: false, run: all_off },
+    Fault {
+        name: "leader 300 ms away",
+        is_failover: false,
+        run: |sandbox, dice, next| chaos(sandbox, &[format!("delay {} --by 150ms", leader(sandbox)?)], dice, next),
+    },
+    Fault {
+        name: "all nodes 300 ms apart",
+        is_failover: false,
+        run: |sandbox, dice, next| {
+            let commands: Vec<_> =
+                sandbox.names().iter().map(|node| format!("delay {node} --by 150ms --one-way out")).collect();
+            chaos(sandbox, &commands, dice, next)
+        },
+    },
+    Fault {
+        name: "leader on a 1 Mbit/s link",
+        is_failover: false,
+        run: |sandbox, dice, next| {
+            chaos(sandbox, &[format!("bandwidth {} --rate 1mbit", leader(sandbox)?)], dice, next)
+        },
+    },
+    Fault {
+        name: "leader gets another address",
+        is_failover: false,
+        run: |sandbox, dice, next| chaos(sandbox, &[format!("readdress {}", leader(sandbox)?)], dice, next),
+    },
+    Fault {
+        name: "two nodes get other addresses",
+        is_failover: false,
+        run: |sandbox, dice, next| {
+            let first = any(sandbox, dice);
+            let second = dice.one(&others(sandbox, &first)).clone();
+            chaos(sandbox, &[first, second].map(|node| format!("readdress {node}")), dice, next)
+        },
+    },
+    Fault { name: ALL_OFF, is_failover: false, run: all_off },
 ];
 
 fn any(sandbox: &Sandbox, dice: &mut Dice) -> String {
@@ -167,6 +205,16 @@ fn clock_off(sandbox: &Sandbox, dice: &mut Dice, next: &mut NextWrite<'_>) -> Re
     let served = next(Instant::now());
     sandbox.chaos("heal")?;
     served
+}
+
+/// Runs these commands of `mesh chaos`, requires a write while the faults last, and another one after healing them.
+fn chaos(sandbox: &Sandbox, commands: &[String], dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
+    let served = commands.iter().try_for_each(|command| sandbox.chaos(command).map(drop)).and_then(|()| {
+        hold(dice);
+        next(Instant::now())
+    });
+    sandbox.chaos("heal")?;
+    served.and_then(|()| next(Instant::now()))
 }
 
 fn all_off(sandbox: &Sandbox, dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {

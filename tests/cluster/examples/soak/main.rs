@@ -7,12 +7,13 @@
 mod faults;
 mod machines;
 
+use std::ops::Range;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use cluster::{Api, Dice, Load, Sandbox, Workload, eventually, percentile};
-use faults::{FAULTS, Fault};
+use faults::{ALL_OFF, FAULTS, Fault};
 
 /// From one fault to the next.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -20,8 +21,8 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// How long the cluster may take to be whole again after a fault, on a busy machine.
 const WHOLE_LIMIT: Duration = Duration::from_secs(120);
 
-/// How long a write may take after a leader was killed before it counts as lost service.
-const WRITE_LIMIT: Duration = Duration::from_secs(60);
+/// The longest time without an acknowledged write while a quorum is connected.
+const WRITE_LIMIT: Duration = Duration::from_secs(30);
 
 /// What is asked for.
 struct Options {
@@ -38,6 +39,7 @@ struct Account {
     faults: Vec<&'static str>,
     failovers: Vec<Duration>,
     withdrawals: Vec<Duration>,
+    without_quorum: Vec<Range<Instant>>,
     failed: Vec<String>,
 }
 
@@ -93,6 +95,10 @@ fn soak(options: &Options) -> Result<()> {
         std::thread::sleep(next.saturating_duration_since(Instant::now()));
     }
     println!("{} faults in {:.0?}; judging", account.faults.len(), started.elapsed());
+    let stalls = workload.stalls(WRITE_LIMIT, &account.without_quorum);
+    account
+        .failed
+        .extend(stalls.iter().map(|stall| format!("no write was acknowledged during {stall:.0?} of the run")));
     let report = workload.report()?;
     tell(&account);
     println!("{report}");
@@ -105,6 +111,9 @@ fn soak(options: &Options) -> Result<()> {
 fn one(sandbox: &Sandbox, workload: &Workload, api: &mut Api, dice: &mut Dice, fault: &Fault, account: &mut Account) {
     let began = Instant::now();
     let broken = (fault.run)(sandbox, dice, &mut |since| {
+        if fault.name == ALL_OFF {
+            account.without_quorum.push(began..since);
+        }
         let gap = workload.next_write(since, WRITE_LIMIT)?;
         if fault.is_failover {
             account.failovers.push(gap);

@@ -1,0 +1,148 @@
+//! Slow and thin links: which of a node's outgoing packets are delayed or rate-limited.
+//!
+//! Not every kernel has netem, and a qdisc would also slow down the machine that runs the cluster. So an nftables egress hook
+//! (Linux 5.16) diverts the packets for the affected peers to a TAP device, where [`super::forwarder`] holds them back.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::net::IpAddr;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, bail};
+use serde::{Deserialize, Serialize};
+
+use super::place::Place;
+use super::{Fault, Kind, rules};
+
+/// The TAP device in the node's network namespace.
+pub(super) const TAP: &str = "mesh-chaos";
+
+/// The node's interface, in `mesh dev` and in containers.
+const UPLINK: &str = "eth0";
+
+/// Marks packets that come back from the forwarder, so that they are not diverted again.
+const FORWARDED_MARK: u32 = 0x6368_616f;
+
+/// Removes the table, whether it exists or not.
+const DELETE_TABLE: &str = "table netdev mesh-chaos {}\ndelete table netdev mesh-chaos\n";
+
+/// One direction between two nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Link {
+    /// The receiving node.
+    pub(super) to: IpAddr,
+    /// Added to each packet.
+    pub(super) delay_millis: u64,
+    /// The rate, if it is limited.
+    pub(super) bits_per_second: Option<u64>,
+}
+
+/// The links from this node that these faults affect. Delays add up, and the lowest rate applies.
+pub(super) fn of(place: &Place, places: &[Place], faults: &[Fault]) -> Vec<Link> {
+    let link = |to: &Place| {
+        let applies =
+            |fault: &&Fault| fault.kind.cut().is_some_and(|cut| rules::affects(fault, cut, &place.name, &to.name));
+        let mut link = Link { to: to.address, delay_millis: 0, bits_per_second: None };
+        for fault in faults.iter().filter(applies) {
+            match fault.kind {
+                Kind::Delay { delay_millis, .. } => link.delay_millis += delay_millis,
+                Kind::Bandwidth { bits_per_second: rate, .. } => {
+                    link.bits_per_second = Some(link.bits_per_second.map_or(rate, |other| other.min(rate)));
+                }
+                _ => {}
+            }
+        }
+        (link.delay_millis > 0 || link.bits_per_second.is_some()).then_some(link)
+    };
+    places.iter().filter(|to| to.name != place.name).filter_map(link).collect()
+}
+
+/// The file that a running forwarder keeps locked.
+pub(super) fn lock_path(links: &Path) -> PathBuf {
+    links.with_extension("lock")
+}
+
+/// Applies the links, starting or stopping the node's forwarder as needed. `directory` holds the cluster's fault state.
+pub(super) fn install(place: &Place, directory: &Path, links: &[Link]) -> Result<()> {
+    let path = directory.join(format!("links-{}.json", place.name));
+    if links.is_empty() {
+        if path.exists() {
+            rules::nft(place, DELETE_TABLE)?;
+            // The forwarder exits when the file is gone. Wait for that, or the next fault could find it half stopped.
+            fs::remove_file(&path)?;
+            File::create(lock_path(&path))?.lock()?;
+        }
+        return Ok(());
+    }
+    let new = path.with_extension("new");
+    fs::write(&new, serde_json::to_vec(links)?)?;
+    fs::rename(&new, &path)?;
+    let is_stopped = File::create(lock_path(&path))?.try_lock().is_ok();
+    if is_stopped {
+        start_forwarder(place, &path)?;
+    }
+    rules::nft(place, &table(links)).context("delay and bandwidth faults need Linux 5.16 and nftables 1.0.1")
+}
+
+fn start_forwarder(place: &Place, links: &Path) -> Result<()> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(["chaos", "forward"]).arg(&place.namespace).arg(links);
+    // Its own process group: it outlives this command, and Ctrl-C.
+    command.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().context("failed to start the packet forwarder")?;
+    let mut ready = String::new();
+    BufReader::new(child.stdout.take().context("stdout is piped")?).read_line(&mut ready)?;
+    if ready.is_empty() {
+        let output = child.wait_with_output()?;
+        bail!("the packet forwarder of {} failed: {}", place.name, String::from_utf8_lossy(&output.stderr).trim());
+    }
+    std::thread::spawn(move || child.wait());
+    Ok(())
+}
+
+fn table(links: &[Link]) -> String {
+    let divert = |link: &Link| {
+        let family = if link.to.is_ipv4() { "ip" } else { "ip6" };
+        format!("meta mark != {FORWARDED_MARK} {family} daddr {} fwd to \"{TAP}\"\n", link.to)
+    };
+    let diversions: String = links.iter().map(divert).collect();
+    format!(
+        "{DELETE_TABLE}table netdev mesh-chaos {{\n\
+         chain divert {{\ntype filter hook egress device \"{UPLINK}\" priority 0;\n{diversions}}}\n\
+         chain back {{\ntype filter hook ingress device \"{TAP}\" priority 0;\n\
+         meta mark set {FORWARDED_MARK} fwd to \"{UPLINK}\"\n}}\n}}\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Cut, Way};
+    use super::*;
+
+    #[test]
+    fn each_fault_shapes_its_links_and_no_others() {
+        let places = [1, 2, 3].map(|number| Place {
+            name: format!("node-{number}"),
+            address: [10, 0, 0, number].into(),
+            namespace: "/none".into(),
+            hooks: "/none".into(),
+        });
+        let cut = |from: &[&str], way| Cut { from: from.iter().map(|name| (*name).to_owned()).collect(), way };
+        let faults = [
+            ("node-1", Kind::Delay { cut: cut(&[], Way::Out), delay_millis: 50 }),
+            ("node-2", Kind::Delay { cut: cut(&["node-1"], Way::Both), delay_millis: 7 }),
+            ("node-1", Kind::Bandwidth { cut: cut(&["node-3"], Way::Both), bits_per_second: 9000 }),
+            ("node-3", Kind::Bandwidth { cut: cut(&["node-1"], Way::In), bits_per_second: 8000 }),
+            ("node-3", Kind::Partition(cut(&[], Way::Both))),
+        ];
+        let faults = faults.map(|(node, kind)| Fault { node: node.into(), kind, since: 0, until: None });
+        let link =
+            |to: u8, delay_millis, bits_per_second| Link { to: [10, 0, 0, to].into(), delay_millis, bits_per_second };
+        assert_eq!(of(&places[0], &places, &faults), [link(2, 57, None), link(3, 50, Some(8000))]);
+        assert_eq!(of(&places[1], &places, &faults), [link(1, 7, None)]);
+        assert_eq!(of(&places[2], &places, &faults), [link(1, 0, Some(9000))]);
+    }
+}

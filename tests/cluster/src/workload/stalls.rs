@@ -1,0 +1,53 @@
+//! Finds the periods in which a cluster acknowledged no write although it had a quorum.
+
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use super::{Operation, Workload};
+
+impl Workload {
+    /// The periods so far, counted from the workload's start, that went longer than `limit` without an acknowledged write.
+    /// Time within `without_quorum` does not count.
+    pub fn stalls(&self, limit: Duration, without_quorum: &[Range<Instant>]) -> Vec<Range<Duration>> {
+        let offset = |at: Instant| Duration::from_nanos(self.history.moment(at));
+        let excused: Vec<_> = without_quorum.iter().map(|period| offset(period.start)..offset(period.end)).collect();
+        let operations = self.history.lock();
+        let writes = operations.iter().filter(|one| one.writes()).filter_map(Operation::answered);
+        find(writes.map(Duration::from_nanos).collect(), offset(Instant::now()), &excused, limit)
+    }
+}
+
+fn find(
+    mut writes: Vec<Duration>,
+    end: Duration,
+    excused: &[Range<Duration>],
+    limit: Duration,
+) -> Vec<Range<Duration>> {
+    // An excused period splits a gap in two, and each part has the whole limit.
+    writes.extend(excused.iter().flat_map(|period| [period.start, period.end]).chain([Duration::ZERO, end]));
+    writes.sort_unstable();
+    let gaps = writes.windows(2).map(|pair| pair[0]..pair[1]).filter(|gap| gap.end - gap.start > limit);
+    gaps.filter(|gap| !excused.iter().any(|period| period.contains(&gap.start))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_gap_is_a_stall_unless_the_quorum_was_down() {
+        let seconds = Duration::from_secs;
+        let check = |writes: &[u64], excused: &[(u64, u64)], expected: &[(u64, u64)]| {
+            let ranges =
+                |all: &[(u64, u64)]| all.iter().map(|(from, to)| seconds(*from)..seconds(*to)).collect::<Vec<_>>();
+            let found =
+                find(writes.iter().copied().map(seconds).collect(), seconds(100), &ranges(excused), seconds(30));
+            assert_eq!(found, ranges(expected), "{writes:?} {excused:?}");
+        };
+        check(&[30, 90, 60], &[], &[]);
+        check(&[10, 50, 75], &[], &[(10, 50)]);
+        check(&[20, 50], &[], &[(50, 100)]);
+        check(&[10, 90], &[(15, 70)], &[]);
+        check(&[10, 90], &[(15, 50)], &[(50, 90)]);
+    }
+}
