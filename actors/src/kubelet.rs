@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::info;
 
+use crate::api_access::{self, Monitored};
 use crate::boot::{self, StartError};
 use crate::config::Config;
 use crate::context::Context;
@@ -71,7 +72,8 @@ pub fn api(context: &Arc<Context>) -> Api {
         voters.map(|peer| peer.id).collect()
     };
     let dial = Arc::new(context.endpoint.clone());
-    Api::new(Arc::new(Members::new(context.name.clone(), Arc::new(local), dial, Arc::new(voters))))
+    let backend = Members::new(context.name.clone(), Arc::new(local), dial, Arc::new(voters));
+    Api::new(Arc::new(Monitored { context: context.clone(), backend }))
 }
 
 /// Starts the kubelet of a node that runs pods; its parts end with `tasks` and the system.
@@ -80,6 +82,7 @@ pub fn start(system: &ActorSystem, context: &Arc<Context>, tasks: &mut JoinSet<(
     let listener = node_port::bind(context.config.kubelet_listen);
     let (told, membership) = watch::channel(None);
     tasks.spawn(tell_membership(context.clone(), told));
+    tasks.spawn(api_access::monitor(context.clone(), api(context)));
     let setup = Setup {
         name: context.name.clone(),
         addresses: context.config.addresses().iter().map(|address| address.ip()).collect(),

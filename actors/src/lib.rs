@@ -3,6 +3,7 @@
 mod acme;
 mod addresses;
 pub mod api;
+mod api_access;
 mod api_port;
 mod audit;
 mod autoscaler;

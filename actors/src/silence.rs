@@ -7,6 +7,8 @@ use net::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::api_access::ApiAccess;
+
 /// Who is heard, and since when the others are not.
 #[derive(Debug)]
 pub struct Liveness {
@@ -15,11 +17,18 @@ pub struct Liveness {
     /// When those fell silent that were heard once.
     lost: Mutex<BTreeMap<NodeId, Instant>>,
     live: watch::Sender<BTreeSet<NodeId>>,
+    /// Which members are reachable but cannot use the API.
+    pub(crate) api_access: ApiAccess,
 }
 
 impl Default for Liveness {
     fn default() -> Self {
-        Self { started: Instant::now(), lost: Mutex::default(), live: watch::Sender::default() }
+        Self {
+            started: Instant::now(),
+            lost: Mutex::default(),
+            live: watch::Sender::default(),
+            api_access: ApiAccess::default(),
+        }
     }
 }
 

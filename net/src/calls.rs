@@ -47,6 +47,7 @@ calls! {
     Rpc 0x014 HEARTBEAT: "an empty frame now and then, for as long as the caller lives" => "one each: who is silent, or nothing where that is no news";
     Rpc 0x018 HINTS: "the caller's addresses, and the members that it cannot reach" => "addresses to try for those members";
     Rpc 0x019 SET_ADDRESSES: "the addresses of the caller's endpoints" => "whether they were recorded, or why not";
+    Rpc 0x01a API_UNREACHABLE: "a member's id now and then, for as long as it cannot use the API" => "nothing";
     Rpc 0x020 API_CALL: "a request to the API, as the caller's own node" => "its answer";
     Rpc 0x021 API_WATCH: "a collection to follow" => "its news, until either side ends it";
     Rpc 0x024 SETTINGS: "how I am set now" => "nothing, once it is written";

@@ -32,6 +32,9 @@ fn told(member: &membership::Member, context: &Context) -> Member {
     let silence = context.liveness.silence(member.id).filter(|_| !own);
     let reachable = context.paths.borrow().as_ref().is_some_and(|paths| paths.get(&member.id) == Some(&true));
     let silent = silence.map(|silence| Silence { since: before(silence), reachable });
+    // A node that cannot use the API starts no pods, but those that it has keep running.
+    let without_api = context.liveness.api_access.marked.borrow().get(&member.id).copied();
+    let silent = silent.or(without_api.map(|since| Silence { since: before(since.elapsed()), reachable: true }));
     Member { id: member.id.to_string(), name: member.name.clone(), api_addresses: member.api_addresses.clone(), silent }
 }
 
@@ -44,6 +47,7 @@ fn before(past: Duration) -> Timestamp {
 /// concern every namespace.
 pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
     let (mut liveness, mut paths) = (context.liveness.live(), context.paths.subscribe());
+    let mut without_api = context.liveness.api_access.marked.subscribe();
     let view = context.view().await?;
     let mut members = context.raft.watch(Scope { prefix: "mesh/".into(), index: None }, view.revision())?;
     let mut newest = view.revision();
@@ -68,6 +72,7 @@ pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<()
         tokio::select! {
             changed = liveness.changed() => changed?,
             changed = paths.changed() => changed?,
+            changed = without_api.changed() => changed?,
             changed = key.changed() => changed?,
             batch = members.next() => newest = newest.max(last(batch.ok_or("the watch ended")??)),
         }

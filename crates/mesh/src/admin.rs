@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) mod api_probe;
 mod backup;
 pub(crate) mod client;
 pub(crate) mod images;
@@ -149,6 +150,11 @@ pub(crate) enum Request {
     },
     /// What `mesh check` judges.
     Check,
+    /// A confirmed read through the API address of each reachable member.
+    ProbeApi {
+        /// Probe only this node.
+        only_here: bool,
+    },
     /// Another node is to lead.
     MoveLeader {
         /// Its name or id; absent, the voter that is furthest.

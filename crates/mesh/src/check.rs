@@ -2,6 +2,7 @@
 //! machine that is to become one ([`machine`]); rows judge them, one file a group, and nothing is changed.
 
 mod agreement;
+mod api;
 pub(crate) mod facts;
 pub(crate) mod firewall;
 pub(crate) mod gather;
@@ -62,7 +63,7 @@ pub(crate) struct Row<F> {
 }
 
 /// All groups of a running node, in the order of their lines.
-const GROUPS: &[&[Row<Facts>]] = &[agreement::ROWS, pods::ROWS, here::ROWS];
+const GROUPS: &[&[Row<Facts>]] = &[agreement::ROWS, api::ROWS, pods::ROWS, here::ROWS];
 
 /// Every row's line about a running node.
 pub(crate) fn running(facts: &Facts) -> Vec<Finding> {

@@ -65,6 +65,7 @@ fn healthy(sandbox: &Sandbox, node: &str) -> Result<()> {
         ensure!(ill.is_empty(), "{ill:#?}");
         let wanted = [
             "quorum",
+            "api",
             "voters",
             "replication",
             "members",

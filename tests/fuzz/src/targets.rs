@@ -32,6 +32,7 @@ pub const TARGETS: &[Target] = &[
     nodes::JOIN_TOKEN,
     nodes::PODS_PACKETS,
     nodes::NOTES,
+    nodes::ANNOUNCEMENT,
     names::PACKET,
     names::IMAGE,
     rules::EXPRESSION,

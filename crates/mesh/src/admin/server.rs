@@ -107,6 +107,7 @@ async fn decide(node: &Node, request: Request) -> Result<Value> {
         Request::Status { wait_seconds } => Ok(serde_json::to_value(status::of(node, wait_seconds).await?)?),
         Request::CreateToken { ttl_seconds, once } => tokens::create(context, ttl_seconds, once, false).await,
         Request::CreateWorkerToken { ttl_seconds, once } => tokens::create(context, ttl_seconds, once, true).await,
+        Request::ProbeApi { only_here } => Ok(json!(status::probe_api(node, only_here).await)),
         Request::ListTokens => tokens::list(context).await,
         Request::RevokeToken { id } => tokens::revoke(context, &id).await,
         Request::PodRanges => pod_ranges::list(context).await,

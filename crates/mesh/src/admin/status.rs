@@ -13,10 +13,14 @@ use store::Storage;
 use supervisor::Observation;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::api_probe::{ApiProbes, probe_members};
 use crate::telemetry::chain;
 
 /// How long containerd may take to say that it is there: health checks wait for this.
 const CONTAINERD_LIMIT: Duration = Duration::from_secs(1);
+
+/// How long `mesh status` spends on probing the members' API addresses. `mesh check` waits longer.
+const PROBE_LIMIT: Duration = Duration::from_secs(4);
 
 /// The state of one node and of the cluster as it sees it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -115,6 +119,11 @@ pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status>
         // Either way the state is looked at again.
         let _ = timeout_at(deadline, changed).await;
     }
+}
+
+/// Probes the members' API addresses for `mesh status`.
+pub(crate) async fn probe_api(node: &Node, only_here: bool) -> ApiProbes {
+    probe_members(node, only_here, PROBE_LIMIT).await
 }
 
 async fn now(node: &Node) -> Result<Status> {

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::firewall::Firewall;
 use super::machine::Machine;
+use crate::admin::api_probe::ApiProbes;
 use crate::admin::ping::Pinged;
 use crate::admin::status::Status;
 
@@ -15,6 +16,9 @@ pub(crate) struct Facts {
     pub(crate) status: Status,
     /// How long a read took that a quorum confirmed, in ms, or why there was none; absent on a node that is no voter.
     pub(crate) quorum_read: Option<Result<u64, String>>,
+    /// Reads through the members' API addresses; absent if the node runs an older release.
+    #[serde(default)]
+    pub(crate) api: Option<ApiProbes>,
     /// Answers of the other members.
     pub(crate) peers: Vec<Pinged>,
     /// Certificates and when they end, in Unix seconds.

@@ -20,11 +20,14 @@ use super::firewall::Firewall;
 use super::machine::Machine;
 use super::sync;
 use crate::admin::ping::Pinged;
-use crate::admin::{ping, status};
+use crate::admin::{api_probe, ping, status};
 use crate::telemetry::chain;
 
 /// How long anybody may take to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+
+/// How long probing all members' API addresses may take.
+const PROBE_LIMIT: Duration = Duration::from_secs(15);
 
 /// Members asked at once.
 const ASKED_AT_ONCE: usize = 32;
@@ -43,8 +46,9 @@ pub(crate) async fn gather(node: &Node) -> Result<Facts> {
     let members = ping::members(context);
     let asking = futures::stream::iter(questions(context, &members));
     let peers = asking.buffer_unordered(ASKED_AT_ONCE).collect::<Vec<_>>();
-    let (quorum_read, mut peers, dns, containerd, syncs) =
-        tokio::join!(quorum_read(context, votes), peers, dns(context), containerd(context), syncs(context));
+    let api = api_probe::probe_members(node, false, PROBE_LIMIT);
+    let (api, quorum_read, mut peers, dns, containerd, syncs) =
+        tokio::join!(api, quorum_read(context, votes), peers, dns(context), containerd(context), syncs(context));
     peers.sort_by(|a, b| a.name.cmp(&b.name));
     let machine = Machine::look(&context.config.data_dir);
     let certificates = certificates(context).await;
@@ -53,6 +57,7 @@ pub(crate) async fn gather(node: &Node) -> Result<Facts> {
     Ok(Facts {
         status,
         quorum_read,
+        api: Some(api),
         peers,
         certificates,
         now,

@@ -1,8 +1,9 @@
-//! How it is at a glance, for `mesh status`: judged by what the node knows without asking anybody. Main function: [`problems`].
-//! `mesh check` asks, and finds more.
+//! The health summary of `mesh status`: what the node knows, and a read through each member's API address.
+//! `mesh check` runs more checks.
 
 use super::machine::Machine;
-use super::{Finding, Row, State, Verdict, agreement, here, judge, pods, warn};
+use super::{Finding, Row, State, Verdict, agreement, api, here, judge, pods, warn};
+use crate::admin::api_probe::ApiProbes;
 use crate::admin::status::Status;
 use membership::Role;
 
@@ -10,6 +11,8 @@ use membership::Role;
 pub(crate) struct Glance {
     /// As the node tells it.
     pub(crate) status: Status,
+    /// Reads through the members' API addresses; absent if the node is not ready or runs an older release.
+    pub(crate) api: Option<ApiProbes>,
     /// The machine of both.
     pub(crate) machine: Machine,
 }
@@ -17,6 +20,10 @@ pub(crate) struct Glance {
 /// In the order of their lines; each is called as in `mesh check`, where it is there, too.
 const ROWS: &[Row<Glance>] = &[
     Row { name: "ready", judge: |glance| agreement::ready(&glance.status) },
+    Row {
+        name: "api",
+        judge: |glance| api::evaluate(glance.api.as_ref()).filter(|_| glance.status.why_not_ready.is_none()),
+    },
     Row { name: "voters", judge: |glance| agreement::voters(&glance.status) },
     Row { name: "members", judge: |glance| others(&glance.status) },
     Row { name: "dataplane", judge: |glance| pods::dataplane(&glance.status) },

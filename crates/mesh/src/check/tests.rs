@@ -34,6 +34,7 @@ fn well() -> Value {
         "quorumRead": { "Ok": 1 }, "peers": [peer(2), peer(3)], "now": 1_000_000_000,
         "certificates": [["this node's", 1_300_000_000]], "dns": { "Ok": 300 }, "containerd": { "Ok": "containerd 1.6.20" },
         "syncs": { "Ok": [1700, 1800, 26_000] }, "stored": [40 << 20, 8_u64 << 30], "machine": machine,
+        "api": { "serving": 3, "failing": [], "unfinished": 0 },
         "audit": { "revision": 40, "same": 3, "others": [] },
     })
 }
@@ -62,6 +63,9 @@ fn each_trouble_is_found_by_its_row() {
     check("/status/whyNotReady", json!("there is no leader"), &[("ready", Fail)]);
     check("/quorumRead", json!({ "Err": "no quorum" }), &[("quorum", Fail)]);
     check("/quorumRead", json!({ "Ok": 2000 }), &[("quorum", Warn)]);
+    check("/api/failing", json!([{ "name": "node-3", "error": "connection refused" }]), &[("api", Fail)]);
+    check("/api/unfinished", json!(1), &[("api", Warn)]);
+    check("/api", Value::Null, &[("api", Warn)]);
     check("/status/members/1/heard", json!(false), &[("voters", Warn)]);
     check("/status/members/2/lag", json!(60_000), &[("replication", Fail)]);
     check("/peers/1/applied", json!(60_009), &[("replication", Fail)]);
@@ -97,4 +101,16 @@ fn a_node_without_pods_or_vote_has_no_line_for_them() {
     for absent in ["dataplane", "paths", "dns", "containerd", "quorum"] {
         assert!(!names.contains(&absent), "{absent}");
     }
+}
+
+#[test]
+fn status_reports_a_member_that_is_reachable_but_does_not_serve_the_api() {
+    let names = |failing: Value| {
+        let mut facts = well();
+        facts["api"]["failing"] = failing;
+        let Facts { status, api, machine, .. } = serde_json::from_value(facts).expect("facts");
+        glance::problems(&glance::Glance { status, api, machine }).iter().map(|one| one.name).collect::<Vec<_>>()
+    };
+    assert!(names(json!([])).is_empty());
+    assert_eq!(names(json!([{ "name": "node-3", "error": "/readyz returned 500" }])), ["api"]);
 }

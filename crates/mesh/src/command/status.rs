@@ -6,7 +6,9 @@ use anyhow::{Result, bail};
 use serde::Serialize;
 
 use crate::admin::{
-    Request, client,
+    Request,
+    api_probe::ApiProbes,
+    client,
     status::{DataplaneStatus, Status},
 };
 use crate::check::glance::{Glance, problems};
@@ -19,6 +21,7 @@ use crate::text::table;
 struct Told<'a> {
     #[serde(flatten)]
     status: &'a Status,
+    api: Option<&'a ApiProbes>,
     problems: &'a [Finding],
 }
 
@@ -35,18 +38,27 @@ pub(crate) async fn run(wait: Option<u64>, ask: &Ask) -> Result<()> {
         }
         None => client::ask(&at.data_dir, &request).await?,
     };
-    let glance = Glance { status, machine: Machine::look(&at.data_dir) };
+    // Health checks run `--wait` every few seconds on every node, so it must not cost a request to each member.
+    let only_here = wait.is_some();
+    let api = match status.why_not_ready {
+        // The `api` check reports a missing result.
+        None => client::ask(&at.data_dir, &Request::ProbeApi { only_here }).await.ok(),
+        Some(_) => None,
+    };
+    let glance = Glance { status, api, machine: Machine::look(&at.data_dir) };
     let (problems, status) = (problems(&glance), &glance.status);
-    ask.output.tell(&Told { status, problems: &problems }, shown(status, &problems))?;
+    ask.output
+        .tell(&Told { status, api: glance.api.as_ref(), problems: &problems }, shown(status, &problems, only_here))?;
     match (wait, &status.why_not_ready) {
         (Some(seconds), Some(why)) => bail!("not ready after {seconds} s: {why}"),
         _ => Ok(()),
     }
 }
 
-fn shown(status: &Status, problems: &[Finding]) -> String {
+fn shown(status: &Status, problems: &[Finding], only_here: bool) -> String {
     let ready = status.why_not_ready.as_ref().map_or("ready".into(), |why| format!("not ready: {why}"));
     let health = match problems.len() {
+        0 if only_here => "this node is well, other members' API addresses were not probed".to_owned(),
         0 => "all is well".to_owned(),
         1 => "1 problem, see below".to_owned(),
         many => format!("{many} problems, see below"),

@@ -67,3 +67,10 @@ pub(super) const NOTES: Target = Target {
         vec![net::fuzz::note_of(voters.into_iter().flatten().collect()), vec![0, 0], vec![0, 4, 1]]
     },
 };
+
+/// What any host on the subnet can send to the control port.
+pub(super) const ANNOUNCEMENT: Target = Target {
+    name: "subnet announcement",
+    run: |bytes| _ = net::fuzz::announcement(bytes),
+    seeds: || vec![[[9, 1, 0x1d, 0x13].as_slice(), &[7; 24]].concat()],
+};

@@ -1,0 +1,42 @@
+//! The `api` check: whether a confirmed read succeeds through each member's own API address.
+
+use super::facts::Facts;
+use super::{Row, Verdict, fail, ok, warn};
+use crate::admin::api_probe::ApiProbes;
+
+/// Most members that are named in the line. `-o json` of `mesh status` has all of them.
+const NAMED_MAX: usize = 5;
+
+pub(super) const ROWS: &[Row<Facts>] = &[Row { name: "api", judge: |facts| evaluate(facts.api.as_ref()) }];
+
+/// `probes` is absent if the running node is of a release that does not probe.
+pub(super) fn evaluate(probes: Option<&ApiProbes>) -> Option<Verdict> {
+    let Some(ApiProbes { serving, failing, unfinished }) = probes else {
+        return warn(
+            "the running node did not probe the API",
+            "restart mesh here, so that it runs the installed release",
+        );
+    };
+    let summary =
+        format!("{serving} of {} probed members serve a confirmed read", serving + failing.len() + unfinished);
+    let Some(first) = failing.first() else {
+        return match unfinished {
+            0 => ok(summary),
+            _ => warn(
+                format!("{summary}; {unfinished} not probed in time"),
+                "check the load of this machine and run `mesh check`",
+            ),
+        };
+    };
+    let named: Vec<_> = failing.iter().take(NAMED_MAX).map(|one| format!("{} ({})", one.name, one.error)).collect();
+    let more =
+        if failing.len() > NAMED_MAX { format!(" and {} more", failing.len() - NAMED_MAX) } else { String::new() };
+    fail(
+        format!("{summary}; failing: {}{more}", named.join(", ")),
+        format!(
+            "run `mesh check` on {} and read its log; make sure that the address is right (--advertise) and that its TCP port \
+             is open between nodes",
+            first.name
+        ),
+    )
+}
