@@ -200,7 +200,8 @@ impl Acme {
         let Order { secret, wish, known } = order;
         let had = async {
             wish.fault().map_or(Ok(()), |fault| Err(Trouble::new(fault)))?;
-            reach::answered(view, &wish, account.key_thumbprint()).await?;
+            let excluded = self.context.judge.borrow().findings.excluded_nodes.clone();
+            reach::answered(view, &excluded, &wish, account.key_thumbprint()).await?;
             let had = order::order(account, &wish.hosts).await?;
             write(client, settings, &secret, known, &had).await
         };

@@ -4,11 +4,13 @@
 //! A voter reads them from its own state, once for all (`publish`); other nodes hear them from a voter (`follow`). So no node
 //! reads Secrets for this, and what it is told of them is what its proxy shows. [`crate::dataplane::Feeder`] passes it on.
 
+mod claims;
 mod follow;
 mod policies;
 mod publish;
 mod reader;
 mod wire;
+mod workers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +25,7 @@ use crate::context::Context;
 use crate::controllers::Queues;
 
 pub use wire::serve;
+pub(crate) use workers::ExcludedNodes;
 
 /// Objects for the data plane, JSON each. Two states of it are compared where they differ only.
 pub type Published = OrdMap<ObjectRef, Arc<[u8]>>;

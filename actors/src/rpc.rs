@@ -107,7 +107,7 @@ impl Serve for Rpc {
         }
         if method == ROUTES {
             return Box::pin(async move {
-                if let Err(error) = routes::serve(&self.context, channel).await {
+                if let Err(error) = routes::serve(&self.context, caller, channel).await {
                     debug!(?caller, %error, "routes are no longer told");
                 }
             });

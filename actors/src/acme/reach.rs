@@ -12,6 +12,7 @@ use futures::future::join_all;
 use http::{Request, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::rt::TokioIo;
+use imbl::OrdSet;
 use routing::acme::{HTTP, Wish};
 use store::View;
 use tokio::net::TcpStream;
@@ -32,9 +33,14 @@ const LIMIT: Duration = Duration::from_secs(2);
 const ANSWER_BYTES: usize = 4 << 10;
 
 /// Waits until every node that is ready answers for a host of this wish. Goes on without those that do not, if any does.
-pub(super) async fn answered(view: &View, wish: &Wish, thumbprint: &str) -> Result<(), Trouble> {
+pub(super) async fn answered(
+    view: &View,
+    excluded: &OrdSet<String>,
+    wish: &Wish,
+    thumbprint: &str,
+) -> Result<(), Trouble> {
     let host = wish.hosts.first().map(String::as_str).unwrap_or_default();
-    let nodes = nodes(view).into_iter().map(|ip| SocketAddr::new(ip, HTTP));
+    let nodes = nodes(view, excluded).into_iter().map(|ip| SocketAddr::new(ip, HTTP));
     let until = Instant::now() + TOLD;
     let answers = join_all(nodes.map(|node| answers(node, host, thumbprint, until))).await;
     match answers.contains(&true) {
@@ -48,10 +54,10 @@ pub(super) async fn answered(view: &View, wish: &Wish, thumbprint: &str) -> Resu
     }
 }
 
-fn nodes(view: &View) -> Vec<IpAddr> {
+fn nodes(view: &View, excluded: &OrdSet<String>) -> Vec<IpAddr> {
     let prefix = object::prefix(&NODE, "");
     let nodes = view.range(&prefix, None).map(|record| object::decode(record));
-    let ready = nodes.filter(|node| condition::holds(node, "Ready"));
+    let ready = nodes.filter(|node| condition::holds(node, "Ready") && !excluded.contains(api::meta::name(node)));
     let own = ready.flat_map(|node| {
         let all = items(&node, "/status/addresses").iter().filter(|one| text(one, "/type") == "InternalIP");
         all.filter_map(|one| text(one, "/address").parse().ok()).collect::<Vec<_>>()

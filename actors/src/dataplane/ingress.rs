@@ -15,6 +15,7 @@ use ipnet::IpNet;
 use net::dataplane::ObjectKind;
 use net::dataplane::wire::ObjectRef;
 use net::services::{GATEWAY_PORT, HostPorts, PROXY_MARK, Protocol, Topology};
+use routing::regex::budget::RegexCache;
 use routing::{Name, Source, Table};
 use serde_json::Value;
 use supervisor::{Error, Next, Rules, Work};
@@ -45,6 +46,7 @@ pub(super) struct Ingress {
 #[derive(Default)]
 struct Known {
     sources: BTreeMap<ObjectRef, Source>,
+    regexes: RegexCache,
     certificates: Certificates,
     backends: Backends,
     /// Ports of this node that its pods listen at themselves.
@@ -158,7 +160,7 @@ impl Known {
     }
 
     fn route(&mut self, object: ObjectRef, json: Option<Vec<u8>>) {
-        let read = json.map(|json| serde_json::from_slice::<Source>(&json)).transpose();
+        let read = json.map(|json| Source::decode(&json)).transpose();
         match read {
             Ok(Some(source)) => _ = self.sources.insert(object, source),
             Ok(None) => _ = self.sources.remove(&object),
@@ -181,10 +183,10 @@ impl Known {
         }
     }
 
-    fn table(&self) -> Table {
+    fn table(&mut self) -> Table {
         let name = |object: &ObjectRef| format!("{}/{}", object.namespace, object.name);
         let named: Vec<_> = self.sources.iter().map(|(object, source)| (name(object), source)).collect();
-        Table::new(named.iter().map(|(name, source)| (name.as_str(), *source)))
+        Table::with_cache(named.iter().map(|(name, source)| (name.as_str(), *source)), &mut self.regexes)
     }
 }
 

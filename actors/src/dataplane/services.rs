@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use ipnet::IpNet;
 use net::NodeId;
+use net::announce::Wanted;
 use net::dataplane::{NodeFacts, ObjectKind};
 use net::pod::admit_loopback;
 use net::services::conntrack::Conntrack;
@@ -20,6 +21,7 @@ use super::announcer::Announcer;
 use super::health::HealthChecks;
 use super::knowledge::{Follower, Knowledge};
 use super::overlay::overlay_addresses;
+use crate::routes::ExcludedNodes;
 use supervisor::{Error, Next, Rules, Work};
 
 /// How often the kernel is asked whether the table is there still: others may flush all rules.
@@ -79,7 +81,7 @@ impl Services {
         *self.knowledge.served.lock() = (proxy.table.services(), proxy.table.elements());
         self.knowledge.trouble("services", outcome.as_ref().err().map(|error| super::words(error)));
         outcome?;
-        let announced = self.announcer.keep(node, &proxy.table.announced());
+        let announced = self.announcer.keep(node, &self.announced(node, &proxy.table));
         self.knowledge.trouble("load balancers", announced.err().map(|error| error.to_string()));
         for pod in proxy.table.local_pods() {
             match admit_loopback(pod) {
@@ -90,6 +92,20 @@ impl Services {
         self.health.serve(proxy.table.health_checks()).await;
         self.reset_flows().await;
         Ok(Next::Done)
+    }
+
+    /// The addresses of load balancers, and the nodes that can serve each.
+    fn announced(&self, node: &NodeFacts, table: &Table) -> Vec<Wanted> {
+        let (mut wanted, object) = (table.announced(), ExcludedNodes::object());
+        if wanted.is_empty() {
+            return wanted;
+        }
+        if let Some((_, json)) = self.knowledge.objects(object.kind, &object.namespace).pop() {
+            let excluded: ExcludedNodes = serde_json::from_slice(&json).unwrap_or_default();
+            let nodes = self.knowledge.peers().into_iter().map(|peer| peer.name).chain([node.name.clone()]).collect();
+            excluded.restrict(&mut wanted, &table.gateway_addresses(), &nodes);
+        }
+        wanted
     }
 
     async fn knows_listeners(&self) -> bool {

@@ -1,6 +1,7 @@
 //! On a voter: reads routes and certificates from its state, and again what a change concerns. Main function: [`run`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::catalog::Catalog;
 use api::kinds::{
@@ -11,17 +12,22 @@ use controllers::gateway::key;
 use futures::StreamExt;
 use futures::stream::select_all;
 use network_policy::cluster;
-use routing::gateway::GROUP;
+use routing::gateway::{GROUP, PLURALS};
 use store::{Freshness, Scope, Storage, View};
 use supervisor::Error;
 
-use super::reader::{Changed, Reader};
+use super::claims::{CLAIMS, ClaimWriter, ENFORCED};
+use super::reader::{Changed, Reader, sharing_key};
+use super::workers;
 use crate::context::Context;
 use crate::controllers::Queues;
 use crate::controllers::snapshot::{Decoded, Snapshot};
 
 /// Room for decoded objects, of which a change concerns few.
 const DECODED_BYTES: usize = 1 << 20;
+
+/// How often a voter checks whether it should store or release host claims, while there are any.
+const CLAIMS_PERIOD: Duration = Duration::from_secs(1);
 
 /// Publishes until the watches end.
 pub(super) async fn run(context: &Context, queues: &Queues) -> Result<(), Error> {
@@ -31,16 +37,20 @@ pub(super) async fn run(context: &Context, queues: &Queues) -> Result<(), Error>
     let kinds = [&INGRESS, &INGRESS_CLASS, &SECRET, &SERVICE, &NAMESPACE].map(|kind| object::prefix(kind, ""));
     // Whatever kinds it has, now or later.
     let groups = [GROUP, cluster::GROUP].map(|group| format!("{group}/").into());
-    let prefixes = kinds.into_iter().chain(groups).chain([object::prefix(&NODE, "")]);
+    let own = [CLAIMS, ENFORCED, membership::keys::MEMBERS].map(Into::into);
+    let prefixes = kinds.into_iter().chain(groups).chain(own).chain([object::prefix(&NODE, ""), sharing_key()]);
     let watch = |prefix| context.raft.watch(Scope { prefix, index: None }, view.revision());
     let mut news = select_all(prefixes.map(watch).collect::<Result<Vec<_>, _>>()?);
     let (mut reader, objects) = (Reader::default(), Decoded::new(DECODED_BYTES));
-    let mut changed = Changed::all(&view);
+    let (mut changed, mut writer) = (Changed::all(&view), ClaimWriter::default());
     loop {
         if !changed.is_empty() {
             tell(context, queues, &mut reader, &objects, &view, std::mem::take(&mut changed));
         }
+        // Until the API server has loaded the Gateway API's kinds, the claims of their objects are unknown.
+        let is_pending = knows_all_kinds(&view, &defined) && writer.write(context, &reader.registry).await;
         tokio::select! {
+            () = tokio::time::sleep(CLAIMS_PERIOD), if is_pending => {}
             batch = news.next() => {
                 let Some(batch) = batch else { return Err("the watches ended".into()) };
                 let batch = batch?;
@@ -69,9 +79,23 @@ fn of_gateways(catalog: &Catalog) -> Vec<&'static str> {
     catalog.stored().filter(|kind| kind.group == GROUP).map(|kind| kind.plural).collect()
 }
 
+fn knows_all_kinds(view: &View, defined: &[&str]) -> bool {
+    let is_unused = |plural: &str| view.range(&format!("{GROUP}/{plural}/"), None).next().is_none();
+    PLURALS.iter().all(|plural| defined.contains(plural) || is_unused(plural))
+}
+
 fn tell(context: &Context, queues: &Queues, reader: &mut Reader, objects: &Decoded, view: &View, changed: Changed) {
+    if changed.workers {
+        let excluded = context.members(view).into_iter().filter(|member| !workers::may_serve(view, member));
+        reader.exclude(excluded.map(|member| member.name.clone()).collect());
+    }
     let said = reader.read(view, &Snapshot::new(view.clone(), context, objects, None), changed);
-    context.judge.send_replace(reader.judge.clone());
+    // Subscribers wait only for the excluded nodes to change.
+    let other_nodes = context.judge.send_if_modified(|known| {
+        let news = known.findings.excluded_nodes != reader.judge.findings.excluded_nodes;
+        known.clone_from(&reader.judge);
+        news
+    });
     context.wanted.send_if_modified(|known| {
         let news = *known != reader.wanted;
         known.clone_from(&reader.wanted);
@@ -83,5 +107,13 @@ fn tell(context: &Context, queues: &Queues, reader: &mut Reader, objects: &Decod
         news
     });
     // Who leads writes it down.
-    said.iter().for_each(|one| queues.refresh("gateway", key(one.plural, &one.name)));
+    for one in said {
+        match one.plural == INGRESS.plural {
+            true => queues.refresh("ingress", controllers::Key::new(one.name.namespace, one.name.name)),
+            false => queues.refresh("gateway", key(one.plural, &one.name)),
+        }
+    }
+    if other_nodes {
+        ["ingress", "gateway"].into_iter().for_each(|name| queues.refresh(name, controllers::Key::new("", "")));
+    }
 }

@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
-use net::Channel;
+use membership::member;
 use net::dataplane::ObjectKind;
 use net::dataplane::wire::ObjectRef;
+use net::{Caller, Channel};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 
-use super::{Published, changes};
+use super::{ExcludedNodes, Published, changes, workers};
 use crate::context::Context;
 
 /// Objects of one frame weigh about so much, in bytes, unless one alone is larger.
@@ -43,29 +44,41 @@ struct Change {
     value: Option<String>,
 }
 
-/// Tells a node all there is, then what changes, until either side ends it.
+/// Tells a node all there is, then what changes, until either side ends it. A worker that may not serve gets no routes and no keys.
 ///
 /// # Errors
 /// Where this node serves no API, and when the channel ends.
-pub async fn serve(context: &Context, mut channel: Channel) -> Result<(), Error> {
+pub async fn serve(context: &Context, caller: Caller, mut channel: Channel) -> Result<(), Error> {
+    let Caller::Member(id, _) = caller else { return Err("the caller is not a member".into()) };
     if context.api.borrow().is_none() {
         return Err("this node serves no API".into());
     }
     channel.receive_within(QUESTION_BYTES).await?.ok_or("no question")?;
     let (mut asker, mut sender) = channel.split();
-    let mut routes = context.routes.subscribe();
+    let (mut routes, mut excluded) = (context.routes.subscribe(), context.judge.subscribe());
     let mut known = Arc::new(Published::new());
     loop {
         let newest = routes.wait_for(Option::is_some).await?.clone().unwrap_or_default();
+        let view = context.view().await?;
+        let member = member::member(&view, id).ok_or("the caller is not a member")?;
+        let newest = if workers::may_serve(&view, &member) { newest } else { Arc::new(without_ingress(&newest)) };
         for told in differences(&known, &newest) {
             sender.send(&serde_json::to_vec(&told)?).await?;
         }
         known = newest;
         tokio::select! {
             changed = routes.changed() => changed?,
+            changed = excluded.changed() => changed?,
             _ = asker.receive() => return Ok(()),
         }
     }
+}
+
+/// Routes go too: without its certificate, a proxy would serve a TLS host in clear text instead of redirecting.
+fn without_ingress(all: &Published) -> Published {
+    let excluded = ExcludedNodes::object();
+    let rest = all.iter().filter(|(object, _)| object.kind == ObjectKind::ClusterPolicy || **object == excluded);
+    rest.map(|(object, json)| (object.clone(), json.clone())).collect()
 }
 
 /// From one state to the next, in frames of bounded size.

@@ -41,7 +41,8 @@ pub(crate) fn of_service(change: &dyn Change, key: Key, keys: &mut Vec<Key>) {
 /// Every address at which a node that serves is reached.
 pub(crate) fn entrances(view: &dyn View) -> Vec<Entrance> {
     let lent = lent(&view.selected(&SERVICE, "spec.type", "LoadBalancer"));
-    let each = view.list(&NODE, "").flat_map(|node| {
+    let excluded = view.judge().findings.excluded_nodes;
+    let each = view.list(&NODE, "").filter(|node| !excluded.contains(meta::name(node))).flat_map(|node| {
         let all = addresses(&node).into_iter().map(|(ip, behind)| {
             let taken = behind.iter().filter_map(|ip| lent.get(ip)).flatten();
             Entrance { ip, taken: taken.map(|(port, service)| (*port, service.clone())).collect() }

@@ -13,7 +13,7 @@ use api::{
     meta,
 };
 use jiff::Timestamp;
-use routing::{Entrance, entrance, ingress};
+use routing::{Entrance, Name, entrance, gateway, ingress};
 use serde_json::{Value, json};
 
 use crate::{
@@ -73,7 +73,11 @@ fn settle(view: &dyn View, object: &Value, entrances: &[Entrance], tell: bool) -
     let ignored = (tell && is_new && !reading.ignored.is_empty())
         .then(|| told(object, "AnnotationsIgnored", format!("without effect here: {}", reading.ignored.join(", "))));
     let taken = taken.map(|words| told(object, "PortTaken", words));
-    write.into_iter().chain(refused).chain(ignored).chain(taken).collect()
+    let invalid = reading.invalid_paths.map(|why| ("InvalidPath", format!("{why}; the affected paths answer 503")));
+    let key = gateway::Key { plural: INGRESS.plural, name: Name::new(meta::namespace(object), meta::name(object)) };
+    let rejected = view.judge().findings.rejections.get(&key).map(|one| one.messages()).unwrap_or_default();
+    let partial = invalid.into_iter().chain(rejected).filter(|_| tell).map(|(reason, why)| told(object, reason, why));
+    write.into_iter().chain(refused).chain(partial).chain(ignored).chain(taken).collect()
 }
 
 /// How its status has an address; none where no request for it comes.
@@ -175,6 +179,23 @@ mod tests {
         let odd = world(json!({ "nginx.ingress.kubernetes.io/limit-rps": "1" }), "mesh");
         let all = odd.told(&CONTROLLER, &key);
         assert_eq!(all[1], "event AnnotationsIgnored: without effect here: nginx.ingress.kubernetes.io/limit-rps");
+    }
+
+    #[test]
+    fn excluded_workers_are_not_advertised_and_denied_hosts_are_reported() {
+        let mut judge = gateway::Judge::default();
+        judge.findings.excluded_nodes.insert("a".into());
+        let rejection =
+            routing::registry::Rejection { hosts: [("a.test".into(), "other".into())].into(), over_budget: false };
+        judge
+            .findings
+            .rejections
+            .insert(gateway::Key { plural: INGRESS.plural, name: Name::new("d", "web") }, rejection);
+        let told = world(json!({}), "mesh").judged(judge).told(&CONTROLLER, &Key::new("d", "web"));
+        assert!(told[0].ends_with(r#"{"ingress":[{"ip":"192.0.2.2"}]}}}"#), "{told:?}");
+        assert!(
+            told[1].starts_with("event HostnameConflict: host a.test is not served: it belongs to namespace other")
+        );
     }
 
     #[test]

@@ -8,6 +8,7 @@ use api::{
     meta,
 };
 use jiff::Timestamp;
+use routing::gateway::Judge;
 use serde_json::{Value, json};
 
 use crate::{Action, Change, Cluster, Controller, Key, Object, Patch, Plan, Target, View};
@@ -21,6 +22,7 @@ pub(crate) struct World {
     objects: BTreeMap<(&'static str, String, String), Object>,
     cluster: Cluster,
     failure: Option<String>,
+    judge: Judge,
     now: Timestamp,
 }
 
@@ -31,6 +33,7 @@ impl Default for World {
             objects: BTreeMap::new(),
             cluster: Cluster { root_ca_pem: "PEM".into(), ..Cluster::default() },
             failure: None,
+            judge: Judge::default(),
             now: Timestamp::UNIX_EPOCH,
         }
     }
@@ -80,6 +83,10 @@ impl World {
 
     pub(crate) fn object(&self, kind: &'static Kind, namespace: &str, name: &str) -> Object {
         self.get(kind, namespace, name).unwrap_or_else(|| panic!("{} {namespace}/{name} is there", kind.plural))
+    }
+
+    pub(crate) fn judged(self, judge: Judge) -> Self {
+        Self { judge, ..self }
     }
 
     /// The last plan failed, with these words.
@@ -173,6 +180,10 @@ fn tell(action: &Action) -> String {
 }
 
 impl View for World {
+    fn judge(&self) -> Judge {
+        self.judge.clone()
+    }
+
     fn revision(&self) -> u64 {
         1
     }

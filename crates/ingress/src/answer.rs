@@ -123,7 +123,10 @@ fn own(filters: &[Filter], client: &Client, host: &str, uri: &Uri, found: &Found
             let token = found.captures.get(1).map_or("", String::as_str);
             Some(Response::new(text(format!("{token}.{thumbprint}"))))
         }
-        Filter::Answer(status) => Some(Refusal(StatusCode::from_u16(*status).unwrap_or_default(), "").into()),
+        Filter::Answer(status) => {
+            let status = StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+            Some(Refusal(status, "the rule for this path cannot be enforced: see its Ingress or route").into())
+        }
         _ => None,
     })
 }

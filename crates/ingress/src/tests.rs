@@ -19,6 +19,7 @@ use super::*;
 use crate::body::{Body, empty, text};
 
 mod gateways;
+mod protection;
 
 /// What a backend says: the request's line and headers, its own body, or what it wants to speak.
 async fn backend(name: &'static str, mut request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
@@ -230,7 +231,7 @@ async fn clients_are_shown_the_certificate_of_the_name_they_ask_for() {
     let (proxy, port) = (Proxy::default(), free().await);
     let secret = Name::new("d", "tls");
     let certificates = vec![secret.clone()];
-    let listener = Listener { port, protocol: Protocol::Https, host: "*.test".into(), certificates };
+    let listener = Listener { port, protocol: Protocol::Https, host: "*.test".into(), certificates, claimant: None };
     let rules = vec![Rule { to_https: ToHttps::Always, ..rule("/", "web", Speaks::Http1) }];
     let routes = vec![Route { ports: vec![port], hosts: vec!["a.test".into()], rules, ..Route::default() }];
     let source = Source { listeners: vec![listener], routes, ..Source::default() };

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{GeneralName, X509Certificate};
 
+use crate::claims::CONFIG_MAP;
 use crate::gateway;
 use crate::source::{Filter, LEVEL, Listener, Match, Name, PathMatch, Protocol, Route, Rule, Source};
 
@@ -29,7 +30,7 @@ pub const DIRECTORY: &str = "mesh.dev/acme-directory";
 pub const HOSTS_MAX: usize = 100;
 
 /// Where authorities ask in the clear (RFC 8555, section 8.3), with the token. Longer than what others write, so that it counts
-/// beside their expressions; a solver of somebody else has an exact path.
+/// beside their expressions in data planes of the first release; a solver of somebody else has an exact path.
 const QUESTION: &str = r"(?:/\.well-known/acme-challenge/([A-Za-z0-9_-]+)$)";
 
 /// A Secret that is to hold a certificate.
@@ -39,6 +40,8 @@ pub struct Wish {
     pub hosts: BTreeSet<String>,
     /// Objects that ask for it, with what names them.
     pub about: Vec<Value>,
+    /// Those of its hosts that belong to another namespace.
+    pub foreign: BTreeSet<String>,
 }
 
 /// Wishes by Secret.
@@ -98,7 +101,10 @@ impl Wish {
         let local = local.map(|host| format!("{host} is no name of the public DNS: make the Secret yourself"));
         let many =
             || format!("{} hosts, and a certificate has {HOSTS_MAX} at most: use several Secrets", self.hosts.len());
-        wildcard.or(local).or_else(|| (self.hosts.len() > HOSTS_MAX).then(many))
+        let foreign = self.foreign.first().map(|host| {
+            format!("{host} belongs to another namespace: an administrator can share it in ConfigMap kube-system/{CONFIG_MAP}")
+        });
+        wildcard.or(local).or(foreign).or_else(|| (self.hosts.len() > HOSTS_MAX).then(many))
     }
 }
 

@@ -24,6 +24,11 @@ pub fn patterns(host: &str) -> impl Iterator<Item = String> + '_ {
     exact.into_iter().chain(wildcards).chain([String::new()])
 }
 
+/// A pattern as users write it, with one asterisk.
+pub(crate) fn written(pattern: &str) -> &str {
+    if pattern.starts_with("**") { &pattern[1..] } else { pattern }
+}
+
 /// The host that a request names (RFC 9110, section 7.2): lower case, without port and final dot.
 #[must_use]
 pub fn of_authority(authority: &str) -> String {

@@ -11,6 +11,8 @@ use api::kinds::read::{items, text};
 use api::meta;
 use serde_json::Value;
 
+use crate::claims::Claimant;
+use crate::regex::budget;
 use crate::source::{
     Backend, Filter, LEVEL, Listener, Match, Name, PathChange, PathMatch, Port, Protocol, Rewrite, Route, Rule, Source,
     Speaks, ToHttps,
@@ -27,15 +29,17 @@ const HTTP: u16 = 80;
 const HTTPS: u16 = 443;
 
 /// Where certificate authorities ask in the clear (RFC 8555, section 8.3): never sent to HTTPS.
-const CHALLENGES: &str = "/.well-known/acme-challenge";
+pub(crate) const CHALLENGES: &str = "/.well-known/acme-challenge";
 
 /// An Ingress that was read.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Reading {
-    /// What it says; nothing where it is refused.
+    /// What it says. If it is refused, its paths answer 503.
     pub source: Source,
-    /// Why it is not served: what it asks for guards it, and is unknown here.
+    /// Why it is not served.
     pub refused: Option<String>,
+    /// Why some of its paths answer 503.
+    pub invalid_paths: Option<String>,
     /// Annotations that have no effect.
     pub ignored: Vec<String>,
 }
@@ -57,13 +61,15 @@ pub fn secrets(ingress: &Value) -> impl Iterator<Item = &str> {
 /// Reads an Ingress of ours.
 #[must_use]
 pub fn read(ingress: &Value) -> Reading {
-    let asked = match Annotations::read(ingress) {
-        Ok(asked) => asked,
-        Err(refused) => return Reading { refused: Some(refused), ..Reading::default() },
-    };
+    let asked = Annotations::read(ingress);
+    // A canary shares the paths of another Ingress and has that one's protection. Blocking them would only take the other down.
+    if asked.canary {
+        return Reading { refused: asked.refused, ..Reading::default() };
+    }
     let namespace = meta::namespace(ingress);
     let default = ingress.pointer("/spec/defaultBackend").filter(|backend| backend.is_object());
-    let default = default.map(|backend| asked.rule(PathMatch::Any, backend, namespace));
+    let default =
+        default.map(|backend| asked.rule(Match { path: PathMatch::Any, ..Match::default() }, backend, namespace));
     let rules = items(ingress, "/spec/rules");
     let mut routes: Vec<Route> = rules.iter().map(|rule| route(rule, default.as_ref(), &asked, namespace)).collect();
     if let (Some(default), true) = (default, rules.is_empty()) {
@@ -74,9 +80,29 @@ pub fn read(ingress: &Value) -> Reading {
             ..Route::default()
         });
     }
+    let claimant = Claimant { namespace: namespace.to_owned(), ..Claimant::default() };
+    let listeners = listeners(ingress, &claimant);
+    if asked.whole_host {
+        // nginx also applies such a setting to the hosts that only the TLS section names.
+        let secured = listeners.iter().filter(|one| !one.host.is_empty()).map(|one| vec![one.host.clone()]);
+        routes.extend(secured.map(|hosts| Route { ports: PORTS.into(), hosts, ..Route::default() }));
+        let all = Rule { matches: vec![Match { whole_host: true, ..Match::default() }], ..Rule::default() };
+        routes.iter_mut().for_each(|route| route.rules = vec![all.clone()]);
+    }
+    routes.iter_mut().for_each(|route| route.claimant = Some(claimant.clone()));
     let created = text(ingress, "/metadata/creationTimestamp").to_owned();
-    let source = Source { needs: LEVEL, created, listeners: listeners(ingress), routes, dedicated: Vec::new() };
-    Reading { source, refused: None, ignored: asked.ignored }
+    let mut source = Source { needs: LEVEL, created, listeners, routes, ..Source::default() };
+    if asked.refused.is_some() {
+        source.rules_mut().for_each(Rule::block);
+    }
+    let usage = budget::limit(source.rules_mut().collect());
+    source.regex_bytes = usage.bytes;
+    source.claim_hosts();
+    let refused = asked.refused.map(|why| match asked.whole_host {
+        true => format!("{why}; all paths of its hosts answer 503"),
+        false => format!("{why}; its paths answer 503"),
+    });
+    Reading { source, refused, invalid_paths: usage.error, ignored: asked.ignored }
 }
 
 fn route(rule: &Value, default: Option<&Rule>, asked: &Annotations, namespace: &str) -> Route {
@@ -84,9 +110,20 @@ fn route(rule: &Value, default: Option<&Rule>, asked: &Annotations, namespace: &
     let paths = items(rule, "/http/paths").iter();
     let rules = paths.map(|one| {
         let backend = one.get("backend").unwrap_or(&Value::Null);
-        asked.rule(path(text(one, "/path"), text(one, "/pathType"), asked), backend, namespace)
+        asked.rule(matching(text(one, "/path"), text(one, "/pathType"), asked), backend, namespace)
     });
     Route { ports: PORTS.into(), hosts: vec![host], rules: rules.chain(default.cloned()).collect(), ..Route::default() }
+}
+
+fn matching(written: &str, kind: &str, asked: &Annotations) -> Match {
+    let path = path(written, kind, asked);
+    let location = match &path {
+        // ingress-nginx appends a slash to a path of this type.
+        PathMatch::Prefix(prefix) if kind == "Prefix" && !asked.regex => format!("{}/", prefix.trim_end_matches('/')),
+        PathMatch::Prefix(text) | PathMatch::Regex(text, _) => text.clone(),
+        PathMatch::Exact(_) | PathMatch::Any => String::new(),
+    };
+    Match { path, location, ..Match::default() }
 }
 
 /// `/a/*` is how other controllers' users write a prefix.
@@ -104,7 +141,7 @@ fn path(path: &str, kind: &str, asked: &Annotations) -> PathMatch {
 }
 
 /// Both ports, and who shows which certificate.
-fn listeners(ingress: &Value) -> Vec<Listener> {
+fn listeners(ingress: &Value, claimant: &Claimant) -> Vec<Listener> {
     let port = |port, protocol| Listener { port, protocol, ..Listener::default() };
     let mut all = vec![port(HTTP, Protocol::Http), port(HTTPS, Protocol::Https)];
     for tls in items(ingress, "/spec/tls").iter().filter(|tls| !text(tls, "/secretName").is_empty()) {
@@ -115,6 +152,7 @@ fn listeners(ingress: &Value) -> Vec<Listener> {
         all.extend(hosts.into_iter().map(|host| Listener {
             host: host.to_ascii_lowercase(),
             certificates: vec![secret.clone()],
+            claimant: Some(claimant.clone()),
             ..port(HTTPS, Protocol::Https)
         }));
     }
@@ -122,8 +160,8 @@ fn listeners(ingress: &Value) -> Vec<Listener> {
 }
 
 impl Annotations {
-    fn rule(&self, path: PathMatch, backend: &Value, namespace: &str) -> Rule {
-        let is_challenge = match &path {
+    fn rule(&self, matching: Match, backend: &Value, namespace: &str) -> Rule {
+        let is_challenge = match &matching.path {
             PathMatch::Exact(path) | PathMatch::Prefix(path) => path.starts_with(CHALLENGES),
             _ => false,
         };
@@ -131,7 +169,7 @@ impl Annotations {
         let path_change = target.map(|path| Rewrite { host: None, path: Some(path) });
         let host = self.host.iter().map(|host| Rewrite { host: Some(host.clone()), path: None });
         Rule {
-            matches: vec![Match { path, ..Match::default() }],
+            matches: vec![matching],
             clients: self.clients.clone(),
             refused_clients: self.refused_clients.clone(),
             to_https: if is_challenge { ToHttps::Never } else { self.to_https },
@@ -160,5 +198,7 @@ fn service(backend: &Value, namespace: &str, speaks: Speaks) -> Backend {
     }
 }
 
+#[cfg(test)]
+mod protection_tests;
 #[cfg(test)]
 mod tests;

@@ -5,11 +5,14 @@
 //! into a [`Table`].
 
 pub mod acme;
+pub mod claims;
 pub mod entrance;
 pub mod gateway;
 pub mod host;
 pub mod ingress;
 pub mod path;
+pub mod regex;
+pub mod registry;
 pub mod source;
 pub mod table;
 

@@ -2,19 +2,24 @@
 //! the data plane's file: JSON, whose fields are only added. What a node has to know so as not to serve something openly that is guarded
 //! raises [`LEVEL`].
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
-/// What this release understands.
+use crate::claims::{Claim, Claimant, Grant};
+
+/// What this release understands. Data planes of the first release drop a source of a higher level, which hands its paths to other
+/// rules, so a protection is better expressed with what level 1 has.
 pub const LEVEL: u32 = 1;
 
 /// All that one Ingress, Gateway or route contributes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Source {
-    /// Who does not know this [`LEVEL`] leaves the object alone.
+    /// A data plane that does not know this [`LEVEL`] answers 503 for the object's rules.
     pub needs: u32,
     /// When the object was created (RFC 3339): of two that want the same, the older has it.
     pub created: String,
@@ -26,6 +31,50 @@ pub struct Source {
     /// nodes' addresses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub dedicated: Vec<Dedicated>,
+    /// The hosts that the object claims. [`crate::registry`] removes the denied ones and fills in the terms of the others.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub claims: Vec<(Claim, Grant)>,
+    /// The memory that its regular expressions take in a data plane, in bytes. Only voters use it.
+    #[serde(skip)]
+    pub regex_bytes: usize,
+}
+
+impl Source {
+    /// Reads the wire form. If a later release's rules cannot be read, their hosts and paths are kept so that they answer 503.
+    ///
+    /// # Errors
+    /// If not even those can be read.
+    pub fn decode(json: &[u8]) -> Result<Self, serde_json::Error> {
+        if let Ok(source) = serde_json::from_slice(json) {
+            return Ok(source);
+        }
+        fn each<'a>(value: &'a mut Value, field: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+            value.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten()
+        }
+        let outline = |part: &mut Value| {
+            for rule in each(part, "routes").flat_map(|route| each(route, "rules")) {
+                *rule = json!({ "matches": Vec::<Match>::deserialize(&rule["matches"]).unwrap_or_default() });
+            }
+        };
+        let mut value: Value = serde_json::from_slice(json)?;
+        outline(&mut value);
+        each(&mut value, "dedicated").for_each(outline);
+        Ok(Self { needs: u32::MAX, ..serde_json::from_value(value)? })
+    }
+
+    pub(crate) fn rules_mut(&mut self) -> impl Iterator<Item = &mut Rule> {
+        let dedicated = self.dedicated.iter_mut().flat_map(|part| &mut part.routes);
+        self.routes.iter_mut().chain(dedicated).flat_map(|route| &mut route.rules)
+    }
+
+    /// Claims the hosts of its routes and listeners.
+    pub(crate) fn claim_hosts(&mut self) {
+        let routes = self.routes.iter().chain(self.dedicated.iter().flat_map(|part| &part.routes));
+        let routed = routes.flat_map(|route| route.hosts.iter().map(|host| (host, &route.claimant)));
+        let all = routed.chain(self.listeners.iter().map(|listener| (&listener.host, &listener.claimant)));
+        let claims = all.filter_map(|(host, claimant)| Some(Claim { host: host.clone(), claimant: claimant.clone()? }));
+        self.claims = claims.collect::<BTreeSet<_>>().into_iter().map(|claim| (claim, Grant::default())).collect();
+    }
 }
 
 /// What an object contributes to a Gateway that has addresses of its own.
@@ -67,6 +116,9 @@ pub struct Listener {
     pub host: String,
     /// Secrets with the certificates that are shown to who asks for them.
     pub certificates: Vec<Name>,
+    /// On whose claim to the host it relies; `None` if it only opens the port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claimant: Option<Claimant>,
 }
 
 /// A namespaced object.
@@ -101,6 +153,9 @@ pub struct Route {
     pub passthrough: bool,
     /// Each of them.
     pub rules: Vec<Rule>,
+    /// On whose claim to the hosts it relies; `None` for the cluster's own routes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claimant: Option<Claimant>,
 }
 
 /// Requests of one kind, and what becomes of them.
@@ -128,6 +183,22 @@ pub struct Rule {
     /// When a backend is asked again although it got the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<Retry>,
+}
+
+impl Rule {
+    /// Makes it answer 503 to whatever it matches. Dropping it instead would hand its paths to a wider rule.
+    pub(crate) fn block(&mut self) {
+        let matches = std::mem::take(&mut self.matches);
+        *self = Self { matches, filters: vec![Filter::Answer(503)], ..Self::default() };
+    }
+
+    /// Whether it keeps some or all clients from its paths.
+    pub(crate) fn is_restricted(&self) -> bool {
+        let mut filters = self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters));
+        !self.clients.is_empty()
+            || !self.refused_clients.is_empty()
+            || filters.any(|filter| matches!(filter, Filter::Answer(_)))
+    }
 }
 
 /// When a backend is asked again.
@@ -167,6 +238,12 @@ pub struct Match {
     pub headers: Vec<ValueMatch>,
     /// Its query's parameters.
     pub query: Vec<ValueMatch>,
+    /// For an Ingress: the text by whose length ingress-nginx orders this path, whether it is a prefix or an expression.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub location: String,
+    /// It takes precedence over all other paths of its host, except ACME challenges.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub whole_host: bool,
 }
 
 /// A condition on a path. Paths are as [`crate::path::canonical`] has them.

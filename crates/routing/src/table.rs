@@ -1,26 +1,26 @@
 //! All sources as one table: port, host, then path, method, headers and parameters. Main type: [`Table`].
 //!
 //! The more specific wins, as the Gateway API orders it: host, exact path, longer prefix, method, headers, parameters; of equals the older
-//! object, then the first by name. A request that no rule of its own host wants goes to those of wider patterns.
+//! object, then the first by name. The expressions of Ingresses rank among the prefixes by their length, as in ingress-nginx.
+//! A request that no rule of its own host matches goes to those of wider patterns, unless they are another namespace's.
 //! A Gateway with addresses of its own has a table of its own ([`Table::at`]).
 //! Spec: <https://gateway-api.sigs.k8s.io/reference/spec/#httprouterule>.
 
-use std::cmp::Reverse;
+mod matcher;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::{HeaderMap, Method};
-use regex::{Regex, RegexBuilder};
 
+use crate::claims::{Claimant, Ledger};
 use crate::host;
-use crate::path::{after_prefix, canonical};
-use crate::source::{
-    Dedicated, Filter, LEVEL, Listener, Match, Name, PathMatch, Protocol, Route, Rule, Source, ValueMatch,
-};
-
-/// Largest expression once compiled, in bytes: users write them.
-const REGEX_BYTES: usize = 256 << 10;
+use crate::path::canonical;
+use crate::regex::budget::{self, RegexCache};
+use crate::regex::{OutOfSteps, Steps};
+use crate::source::{Dedicated, Filter, LEVEL, Listener, Match, Name, Protocol, Route, Rule, Source};
+use matcher::Matcher;
 
 /// See the file's head.
 #[derive(Debug, Default)]
@@ -30,6 +30,8 @@ pub struct Table {
     gateways: HashMap<Name, Table>,
     /// Which of them has a port of an address.
     addresses: HashMap<(IpAddr, u16), Name>,
+    /// The owners of hosts. Empty in a Gateway's own table.
+    claims: Ledger,
 }
 
 #[derive(Debug, Default)]
@@ -38,7 +40,7 @@ struct PortTable {
     /// The patterns of hosts that its listeners are for.
     listeners: BTreeSet<String>,
     /// Secrets by the pattern of hosts that they are for.
-    certificates: HashMap<String, Vec<Name>>,
+    certificates: HashMap<String, Vec<(Name, Option<Claimant>)>>,
     hosts: HashMap<String, Vec<Entry>>,
     /// For TLS that ends at the backend.
     streams: HashMap<String, Vec<Entry>>,
@@ -47,34 +49,16 @@ struct PortTable {
 /// One match of one rule.
 #[derive(Debug)]
 struct Entry {
-    tests: Tests,
-    except: Arc<[String]>,
+    matcher: Arc<Matcher>,
+    scope: Arc<Scope>,
     rule: Arc<Rule>,
 }
 
+/// What keeps the entries of a route from some hosts of their pattern.
 #[derive(Debug)]
-struct Tests {
-    path: PathTest,
-    method: Option<Method>,
-    headers: Vec<ValueTest>,
-    query: Vec<ValueTest>,
-}
-
-#[derive(Debug)]
-enum PathTest {
-    Any,
-    Exact(String),
-    Prefix(String),
-    Regex(Regex),
-    /// An expression that cannot be read matches nothing.
-    Never,
-}
-
-#[derive(Debug)]
-struct ValueTest {
-    name: String,
-    value: String,
-    regex: Option<Regex>,
+struct Scope {
+    except: Vec<String>,
+    claimant: Option<Claimant>,
 }
 
 /// A request, as rules see it.
@@ -108,38 +92,56 @@ pub struct Found {
 impl Table {
     /// Of all sources, by the name of their objects.
     pub fn new<'a>(sources: impl IntoIterator<Item = (&'a str, &'a Source)>) -> Self {
-        let mut sources: Vec<_> = sources.into_iter().filter(|(_, source)| source.needs <= LEVEL).collect();
+        Self::with_cache(sources, &mut RegexCache::default())
+    }
+
+    /// The same, reusing the expressions that were compiled for the previous table.
+    pub fn with_cache<'a>(sources: impl IntoIterator<Item = (&'a str, &'a Source)>, cache: &mut RegexCache) -> Self {
+        let mut sources: Vec<_> = sources.into_iter().collect();
         sources.sort_by_key(|(name, source)| (source.created.as_str(), *name));
         let mut table = Self::default();
+        cache.start();
         for (_, source) in &sources {
-            table.listen(&source.listeners);
-            table.route(&source.routes);
-            source.dedicated.iter().for_each(|part| table.dedicate(part));
+            if source.needs <= LEVEL {
+                table.add(source, cache);
+            } else {
+                let mut blocked = Source::clone(source);
+                blocked.rules_mut().for_each(Rule::block);
+                table.add(&blocked, cache);
+            }
         }
         // An authority asks wherever a host's name leads.
         let challenges = sources.iter().flat_map(|(_, source)| &source.routes).filter(|route| is_challenge(route));
         let challenges: Vec<Route> = challenges.cloned().collect();
         for own in table.gateways.values_mut() {
-            own.route(&challenges);
+            own.route(&challenges, cache);
             own.rank();
         }
+        cache.finish();
         table.rank();
         table
+    }
+
+    fn add(&mut self, source: &Source, cache: &mut RegexCache) {
+        source.claims.iter().for_each(|(claim, grant)| self.claims.insert(claim.clone(), grant.clone()));
+        self.listen(&source.listeners);
+        self.route(&source.routes, cache);
+        source.dedicated.iter().for_each(|part| self.dedicate(part, cache));
     }
 
     fn rank(&mut self) {
         // Stable: of equals the first source stays first.
         let hosts = self.ports.values_mut().flat_map(|port| port.hosts.values_mut());
-        hosts.for_each(|entries| entries.sort_by_key(|entry| Reverse(entry.tests.rank())));
+        hosts.for_each(|entries| entries.sort_by(|one, other| other.matcher.rank.cmp(&one.matcher.rank)));
     }
 
-    fn dedicate(&mut self, part: &Dedicated) {
+    fn dedicate(&mut self, part: &Dedicated, cache: &mut RegexCache) {
         for (ip, listener) in part.addresses.iter().flat_map(|ip| part.listeners.iter().map(move |one| (ip, one))) {
             self.addresses.entry((*ip, listener.port)).or_insert_with(|| part.gateway.clone());
         }
         let own = self.gateways.entry(part.gateway.clone()).or_default();
         own.listen(&part.listeners);
-        own.route(&part.routes);
+        own.route(&part.routes, cache);
     }
 
     fn listen(&mut self, listeners: &[Listener]) {
@@ -149,26 +151,24 @@ impl Table {
             port.listeners.insert(listener.host.clone());
             if !listener.certificates.is_empty() {
                 let known = port.certificates.entry(listener.host.clone()).or_default();
-                known.extend(listener.certificates.iter().cloned());
+                known.extend(listener.certificates.iter().map(|secret| (secret.clone(), listener.claimant.clone())));
             }
         }
     }
 
-    fn route(&mut self, routes: &[Route]) {
+    fn route(&mut self, routes: &[Route], cache: &mut RegexCache) {
         for route in routes {
-            let except: Arc<[String]> = route.except.clone().into();
+            let scope = Arc::new(Scope { except: route.except.clone(), claimant: route.claimant.clone() });
             for rule in &route.rules {
-                let rule = Arc::new(rule.clone());
-                let all = [Match::default()];
-                let matches = if rule.matches.is_empty() { &all[..] } else { &rule.matches[..] };
+                let (rule, matchers) = compile(rule.clone(), is_challenge(route), cache);
                 for (port, host) in route.ports.iter().flat_map(|port| route.hosts.iter().map(move |host| (port, host)))
                 {
                     let port = self.ports.entry(*port).or_default();
                     let hosts = if route.passthrough { &mut port.streams } else { &mut port.hosts };
                     let entries = hosts.entry(host.clone()).or_default();
-                    entries.extend(matches.iter().map(|one| Entry {
-                        tests: Tests::new(one),
-                        except: except.clone(),
+                    entries.extend(matchers.iter().map(|matcher| Entry {
+                        matcher: matcher.clone(),
+                        scope: scope.clone(),
                         rule: rule.clone(),
                     }));
                 }
@@ -211,7 +211,12 @@ impl Table {
     /// The Secrets whose certificates are for this host, the best first.
     pub fn certificates<'a>(&'a self, port: u16, host: &'a str) -> impl Iterator<Item = &'a Name> {
         let port = self.ports.get(&port);
-        host::patterns(host).filter_map(move |pattern| port?.certificates.get(&pattern)).flatten()
+        let all = host::patterns(host).filter_map(move |pattern| port?.certificates.get_key_value(&pattern));
+        all.flat_map(move |(pattern, secrets)| {
+            let applies = self.claims.applies(pattern, host);
+            let own = secrets.iter().filter(move |(_, claimant)| applies(claimant.as_ref()));
+            own.map(|(secret, _)| secret)
+        })
     }
 
     /// Every Service that a rule names.
@@ -236,28 +241,87 @@ impl Table {
     /// The rule for TLS that a client wants with this host, where it ends at a backend.
     #[must_use]
     pub fn stream(&self, port: u16, host: &str) -> Option<Arc<Rule>> {
-        open(&self.ports.get(&port)?.streams, host).next().map(|entry| entry.rule.clone())
+        let streams = &self.ports.get(&port)?.streams;
+        host::patterns(host).find_map(|pattern| {
+            let entry = self.candidates(streams.get(&pattern)?, &pattern, host).next()?;
+            Some(entry.rule.clone())
+        })
     }
 
-    /// The rule for a request.
+    /// The rule for a request. It answers 503 if the request's expressions would take too long to match.
     #[must_use]
     pub fn find(&self, asked: &Asked<'_>) -> Option<Found> {
-        let port = self.ports.get(&asked.port)?;
-        let path = canonical(asked.path);
-        let entry = open(&port.hosts, asked.host).find(|entry| entry.tests.hold(asked, &path))?;
-        let (rest, captures) = entry.tests.path.rest(&path);
+        let (hosts, path) = (&self.ports.get(&asked.port)?.hosts, canonical(asked.path));
+        let mut steps = Steps::default();
+        let found = host::patterns(asked.host)
+            .find_map(|pattern| self.choose(hosts.get(&pattern)?, &pattern, asked, &path, &mut steps).transpose())?;
+        let Ok(entry) = found else {
+            let mut rule = Rule::default();
+            rule.block();
+            return Some(Found { rule: rule.into(), rest: String::new(), captures: Vec::new() });
+        };
+        let (rest, captures) = entry.matcher.split(&path);
         Some(Found { rule: entry.rule.clone(), rest, captures })
     }
+
+    /// The entry for a request, among those of one pattern of hosts.
+    fn choose<'a>(
+        &'a self,
+        entries: &'a [Entry],
+        pattern: &str,
+        asked: &Asked<'_>,
+        path: &str,
+        steps: &mut Steps,
+    ) -> Result<Option<&'a Entry>, OutOfSteps> {
+        let mut chosen: Option<&Entry> = None;
+        let candidates = || self.candidates(entries, pattern, asked.host);
+        for entry in candidates() {
+            if entry.matcher.matches(asked, path, steps)? {
+                chosen = Some(entry);
+                break;
+            }
+        }
+        // By length alone, `/(.*)` would outrank an allowlist on `/v1`. It would also let `/ADMIN` past one on `/admin`.
+        if let Some(regex) = chosen.and_then(|entry| entry.matcher.user_regex()) {
+            for entry in candidates().filter(|entry| entry.rule.is_restricted()) {
+                if entry.matcher.is_narrower_match(regex, asked, path, steps)? {
+                    return Ok(Some(entry));
+                }
+            }
+        }
+        Ok(chosen)
+    }
+
+    /// Those entries of a pattern that are for this host of the pattern.
+    fn candidates<'a, 'h>(
+        &'a self,
+        entries: &'a [Entry],
+        pattern: &str,
+        host: &'h str,
+    ) -> impl Iterator<Item = &'a Entry> + use<'a, 'h> {
+        let applies = self.claims.applies(pattern, host);
+        entries.iter().filter(move |entry| {
+            applies(entry.scope.claimant.as_ref()) && !entry.scope.except.iter().any(|other| host::fits(other, host))
+        })
+    }
+}
+
+/// A rule and its matches. The rule is blocked if one of its expressions is not compiled.
+fn compile(mut rule: Rule, is_challenge: bool, cache: &mut RegexCache) -> (Arc<Rule>, Vec<Arc<Matcher>>) {
+    let mut matchers = |rule: &Rule| -> Option<Vec<Arc<Matcher>>> {
+        let all = [Match::default()];
+        let matches = if rule.matches.is_empty() { &all[..] } else { &rule.matches[..] };
+        matches.iter().map(|one| Matcher::new(one, is_challenge, cache).map(Arc::new)).collect()
+    };
+    let compiled = matchers(&rule).or_else(|| {
+        budget::block(&mut rule);
+        matchers(&rule)
+    });
+    (Arc::new(rule), compiled.unwrap_or_default())
 }
 
 fn is_challenge(route: &Route) -> bool {
     matches!(&route.rules[..], [rule] if matches!(rule.filters[..], [Filter::Challenge(_)]))
-}
-
-/// What there is for a host, the most specific first.
-fn open<'a>(hosts: &'a HashMap<String, Vec<Entry>>, host: &'a str) -> impl Iterator<Item = &'a Entry> {
-    let entries = host::patterns(host).filter_map(|pattern| hosts.get(&pattern)).flatten();
-    entries.filter(move |entry| !entry.except.iter().any(|pattern| host::fits(pattern, host)))
 }
 
 impl Rule {
@@ -284,103 +348,5 @@ impl Rule {
     }
 }
 
-impl Tests {
-    fn new(one: &Match) -> Self {
-        let path = match &one.path {
-            PathMatch::Any => PathTest::Any,
-            PathMatch::Exact(path) => PathTest::Exact(canonical(path).into_owned()),
-            PathMatch::Prefix(path) => PathTest::Prefix(canonical(path).into_owned()),
-            PathMatch::Regex(text, any_case) => {
-                expression(&format!("^(?:{text})"), *any_case).map_or(PathTest::Never, PathTest::Regex)
-            }
-        };
-        let tests = |all: &[ValueMatch]| all.iter().map(ValueTest::new).collect();
-        Self {
-            path,
-            method: one.method.parse().ok().filter(|_| !one.method.is_empty()),
-            headers: tests(&one.headers),
-            query: tests(&one.query),
-        }
-    }
-
-    /// The larger the more specific.
-    fn rank(&self) -> (u8, usize, bool, usize, usize) {
-        let (kind, length) = match &self.path {
-            PathTest::Exact(path) => (2, path.len()),
-            PathTest::Regex(text) => (1, text.as_str().len()),
-            PathTest::Prefix(path) => (0, path.trim_end_matches('/').len() + 1),
-            PathTest::Any | PathTest::Never => (0, 0),
-        };
-        (kind, length, self.method.is_some(), self.headers.len(), self.query.len())
-    }
-
-    fn hold(&self, asked: &Asked<'_>, path: &str) -> bool {
-        self.path.holds(path)
-            && self.method.as_ref().is_none_or(|method| method == asked.method)
-            && self.headers.iter().all(|test| test.header(asked.headers))
-            && self.query.iter().all(|test| test.parameter(asked.query))
-    }
-}
-
-impl PathTest {
-    fn holds(&self, path: &str) -> bool {
-        match self {
-            Self::Any => true,
-            Self::Exact(exact) => exact == path,
-            Self::Prefix(prefix) => after_prefix(path, prefix).is_some(),
-            Self::Regex(regex) => regex.is_match(path),
-            Self::Never => false,
-        }
-    }
-
-    fn rest(&self, path: &str) -> (String, Vec<String>) {
-        match self {
-            Self::Prefix(prefix) => (after_prefix(path, prefix).unwrap_or(path).to_owned(), Vec::new()),
-            Self::Regex(regex) => {
-                let caught = regex.captures(path);
-                let groups = caught.iter().flat_map(|caught| caught.iter());
-                let text = |group: Option<regex::Match<'_>>| group.map_or(String::new(), |one| one.as_str().to_owned());
-                (path.to_owned(), groups.map(text).collect())
-            }
-            _ => (path.to_owned(), Vec::new()),
-        }
-    }
-}
-
-impl ValueTest {
-    fn new(one: &ValueMatch) -> Self {
-        // What cannot be read matches nothing.
-        let regex =
-            one.regex.then(|| expression(&format!("^(?:{})$", one.value), false).or_else(|| expression("$^x", false)));
-        Self { name: one.name.clone(), value: one.value.clone(), regex: regex.flatten() }
-    }
-
-    fn fits(&self, value: &str) -> bool {
-        self.regex.as_ref().map_or(self.value == value, |regex| regex.is_match(value))
-    }
-
-    /// Several fields of one name are one, joined by commas (RFC 9110, section 5.3).
-    fn header(&self, headers: &HeaderMap) -> bool {
-        let mut values = headers.get_all(self.name.as_str()).iter().filter_map(|value| value.to_str().ok());
-        let Some(first) = values.next() else { return false };
-        match values.next() {
-            None => self.fits(first),
-            Some(second) => self.fits(&[first, second].into_iter().chain(values).collect::<Vec<_>>().join(",")),
-        }
-    }
-
-    /// The first parameter of that name counts.
-    fn parameter(&self, query: &str) -> bool {
-        let mut pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        let decoded = |text: &str| crate::path::decode(&text.replace('+', " "));
-        let value = pairs.find(|(name, _)| *name == self.name || decoded(name) == self.name);
-        value.is_some_and(|(_, value)| self.fits(&decoded(value)))
-    }
-}
-
-fn expression(text: &str, any_case: bool) -> Option<Regex> {
-    RegexBuilder::new(text).case_insensitive(any_case).size_limit(REGEX_BYTES).build().ok()
-}
-
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -136,6 +136,12 @@ impl Table {
         all.into_iter().map(|(address, nodes)| Wanted { address, nodes }).collect()
     }
 
+    /// The load balancer addresses that lead to a node's own ingress proxy.
+    pub fn gateway_addresses(&self) -> BTreeSet<IpAddr> {
+        let gateways = self.services.values().filter(|service| service.is_gateway);
+        gateways.flat_map(|service| service.balancer_ips.iter().copied()).collect()
+    }
+
     /// A slice as it is now; `None` where it is gone.
     pub fn set_slice(&mut self, key: ObjectKey, slice: Option<Slice>) {
         if self.slices.get(&key) == slice.as_ref() {

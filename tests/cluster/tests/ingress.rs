@@ -275,7 +275,7 @@ fn requests_from_outside_reach_pods_from_every_node() {
         all_say(&sandbox, "plain.test", "/", "web-")?;
         all_say(&sandbox, "plain.test", "/api/", "web-")?;
         all_say(&sandbox, "plain.test", "/other", " 404 ")?;
-        all_say(&sandbox, "guarded.test", "/", " 404 ")
+        all_say(&sandbox, "guarded.test", "/", " 503 ")
     });
     steps.step("a certificate is shown once it is there, and clients are sent to it", || secure(&sandbox, &kubectl));
     steps

@@ -50,12 +50,14 @@ fn only_who_asks_has_certificates_made() {
 #[test]
 fn what_no_authority_gives_is_told_with_the_remedy() {
     let wish =
-        |hosts: &[&str]| Wish { hosts: hosts.iter().map(|host| (*host).to_owned()).collect(), about: Vec::new() };
+        |hosts: &[&str]| Wish { hosts: hosts.iter().map(|host| (*host).to_owned()).collect(), ..Wish::default() };
     for (hosts, fault) in [(&["*.a.test"][..], "cert-manager"), (&["web"], "public DNS"), (&["10.0.0.1"], "public DNS")]
     {
         assert!(wish(hosts).fault().is_some_and(|told| told.contains(fault)), "{hosts:?}");
     }
     assert_eq!(wish(&["a.test"]).fault(), None);
+    let foreign = Wish { foreign: BTreeSet::from(["a.test".to_owned()]), ..wish(&["a.test"]) };
+    assert!(foreign.fault().is_some_and(|why| why.starts_with("a.test belongs to another namespace")));
 }
 
 #[test]

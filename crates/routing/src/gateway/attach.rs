@@ -12,7 +12,9 @@ use serde_json::{Value, json};
 use super::judge::{GATEWAYS, Looking};
 use super::listener::{Fault, Gateway, Listener, pattern};
 use super::{CONTROLLER, GROUP, condition, grpc, http, reference};
+use crate::claims::Claimant;
 use crate::host;
+use crate::regex::budget;
 use crate::source::{Dedicated, LEVEL, Name, Route, Rule, Source};
 
 /// Kinds of routes, by their plurals.
@@ -26,6 +28,8 @@ pub(super) struct Read {
     pub(super) refused: Option<Fault>,
     /// What it refers to in vain.
     pub(super) unresolved: Option<Fault>,
+    /// The memory of its regular expressions.
+    pub(super) regex_bytes: usize,
 }
 
 /// A route that names Gateways of ours, or did.
@@ -58,21 +62,26 @@ pub(super) fn attach(
         let name = reference::name(parent, &own);
         looking.note(GATEWAYS, &name);
         let Some(gateway) = gateways.get(&name) else { continue };
-        let read = read.get_or_insert_with(|| match plural {
-            "httproutes" => http::read(route, looking),
-            "grpcroutes" => grpc::read(route, looking),
-            _ => http::read_tls(route, looking),
-        });
+        let read = read.get_or_insert_with(|| read_rules(plural, route, looking));
+        source.regex_bytes = read.regex_bytes;
         let chosen = choose(gateway, parent, route, &hosts, looking);
         let refused =
             chosen.as_ref().err().copied().map(|reason| (reason, String::new())).or_else(|| read.refused.clone());
         for (at, hosts) in chosen.into_iter().flatten() {
             places.entry(name.clone()).or_default().push(at);
             let listener = &gateway.listeners[at];
-            if listener.is_served() {
-                let (ports, except) = (vec![listener.port], gateway.others(listener));
-                let (passthrough, rules) = (plural == "tlsroutes", read.rules.clone());
-                add(&mut source, gateway, Route { ports, hosts, except, passthrough, rules });
+            if !listener.is_served() {
+                continue;
+            }
+            // The listener's own host is the Gateway's to share. A narrower one is the route's to claim.
+            let (shared, narrower): (Vec<_>, Vec<_>) = hosts.into_iter().partition(|host| *host == listener.host);
+            let claimant = Claimant { namespace: own.clone(), gateway: Some(name.clone()), listener: false };
+            for (hosts, claimant) in [(shared, gateway.claimant()), (narrower, claimant)] {
+                if !hosts.is_empty() {
+                    let (ports, except) = (vec![listener.port], gateway.others(listener));
+                    let (passthrough, rules, claimant) = (plural == "tlsroutes", read.rules.clone(), Some(claimant));
+                    add(&mut source, gateway, Route { ports, hosts, except, passthrough, rules, claimant });
+                }
             }
         }
         let told = |kind: &str, fault: &Option<Fault>| match fault {
@@ -88,8 +97,20 @@ pub(super) fn attach(
     if parents.is_empty() && !was_ours() {
         return None;
     }
+    source.claim_hosts();
     let is_served = !(source.routes.is_empty() && source.dedicated.is_empty());
     Some(Attached { parents, source: is_served.then_some(source), places })
+}
+
+fn read_rules(plural: &str, route: &Value, looking: &Looking<'_>) -> Read {
+    let mut read = match plural {
+        "httproutes" => http::read(route, looking),
+        "grpcroutes" => grpc::read(route, looking),
+        _ => http::read_tls(route, looking),
+    };
+    let usage = budget::limit(read.rules.iter_mut().collect());
+    let invalid = usage.error.map(|why| ("UnsupportedValue", format!("{why}; the affected rules answer 503")));
+    Read { refused: read.refused.or(invalid), regex_bytes: usage.bytes, ..read }
 }
 
 /// Serves a route where its Gateway is reached.

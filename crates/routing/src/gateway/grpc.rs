@@ -27,7 +27,7 @@ fn matches(one: &Value) -> Match {
     let path = match (text(one, "/method/type"), service, method) {
         (_, "", "") => PathMatch::Prefix("/".into()),
         ("RegularExpression", ..) => PathMatch::Regex(format!("/{}/{}$", any(service), any(method)), false),
-        (_, "", method) => PathMatch::Regex(format!("/[^/]+/{}$", regex::escape(method)), false),
+        (_, "", method) => PathMatch::Regex(format!("/[^/]+/{}$", ::regex::escape(method)), false),
         (_, service, "") => PathMatch::Prefix(format!("/{service}")),
         (_, service, method) => PathMatch::Exact(format!("/{service}/{method}")),
     };

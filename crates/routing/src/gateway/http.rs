@@ -129,6 +129,7 @@ fn matches(one: &Value) -> Match {
         method: text(one, "/method").into(),
         headers: values(one, "/headers"),
         query: values(one, "/queryParams"),
+        ..Match::default()
     }
 }
 

@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 
 use super::attach::{self, Attached};
 use super::listener::Gateway;
-use super::{PLURALS, Said, World, class, class_of};
+use super::{PLURALS, Said, World, class, class_of, condition};
 use crate::entrance::Entrance;
+use crate::registry::Findings;
 use crate::source::{Name, Source};
 
 /// Kinds of others that matter here.
@@ -26,7 +27,7 @@ const GRANTS: &str = "referencegrants";
 /// An object, by its kind's plural and its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// One of [`PLURALS`], or `namespaces`, `secrets`, `services`.
+    /// One of [`PLURALS`], or `namespaces`, `secrets`, `services`, `ingresses`.
     pub plural: &'static str,
     /// Its name; without a namespace where it is in none.
     pub name: Name,
@@ -75,6 +76,8 @@ impl<'a> Looking<'a> {
 /// See the file's head. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Judge {
+    /// What follows from all objects together, Ingresses included. Whoever keeps the [`crate::registry::Registry`] sets it.
+    pub findings: Findings,
     gateways: OrdMap<Name, Arc<Gateway>>,
     routes: OrdMap<Key, Arc<Attached>>,
     /// What each looked at.
@@ -147,10 +150,23 @@ impl Judge {
     #[must_use]
     pub fn said(&self, plural: &str, object: Arc<Value>, entrances: &[Entrance]) -> Option<Said> {
         let key = Key::new(plural, api::meta::namespace(&object), api::meta::name(&object))?;
+        let rejection = self.findings.rejections.get(&key).cloned().unwrap_or_default();
         let status = match key.plural {
             CLASSES => class::is_ours(&object).then(|| class::status(&object)),
-            GATEWAYS => self.gateways.get(&key.name).map(|gateway| gateway.status(entrances, &self.attached(&key))),
-            _ => self.routes.get(&key).map(|route| json!({ "parents": route.parents })),
+            GATEWAYS => {
+                self.gateways.get(&key.name).map(|one| one.status(entrances, &self.attached(&key), &rejection.hosts))
+            }
+            _ => self.routes.get(&key).map(|route| {
+                let mut parents = route.parents.clone();
+                if let Some((reason, message)) = rejection.messages().first() {
+                    // `Accepted` is the first condition of each parent.
+                    let accepted = parents.iter_mut().map(|parent| &mut parent["conditions"][0]);
+                    for accepted in accepted.filter(|accepted| accepted["status"] == "True") {
+                        *accepted = condition("Accepted", false, reason, message, &object);
+                    }
+                }
+                json!({ "parents": parents })
+            }),
         };
         status.map(|status| Said { object, status })
     }

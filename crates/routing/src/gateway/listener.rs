@@ -1,6 +1,7 @@
 //! Gateways and their listeners, judged. Main types: [`Gateway`] and [`Listener`]. Spec:
 //! <https://gateway-api.sigs.k8s.io/reference/spec/#listener>.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -13,7 +14,9 @@ use super::judge::Looking;
 use super::reference::{self, From};
 use super::service::{self, Addresses};
 use super::{GROUP, class, condition};
+use crate::claims::{Claim, Claimant, Grant};
 use crate::entrance::{self, Entrance};
+use crate::registry;
 use crate::source::{self, Dedicated, LEVEL, Name, Protocol, Source};
 
 /// What is wrong: reason and message.
@@ -104,6 +107,12 @@ impl Gateway {
         Name::new(meta::namespace(&self.object), meta::name(&self.object))
     }
 
+    /// The claimant of its listeners' hosts.
+    pub(super) fn claimant(&self) -> Claimant {
+        let name = self.name();
+        Claimant { namespace: name.namespace.clone(), gateway: Some(name), listener: true }
+    }
+
     /// Secrets of listeners that are served.
     pub(super) fn secrets(&self) -> impl Iterator<Item = Name> + '_ {
         self.listeners.iter().filter(|one| one.is_served()).flat_map(|one| one.certificates.iter().cloned())
@@ -116,10 +125,14 @@ impl Gateway {
             protocol: one.protocol,
             host: one.host.clone(),
             certificates: one.certificates.clone(),
+            claimant: Some(self.claimant()),
         });
+        // A listener claims its host while it still waits for a certificate.
+        let claim = |one: &Listener| (Claim { host: one.host.clone(), claimant: self.claimant() }, Grant::default());
+        let claims = self.listeners.iter().map(claim).collect();
         let created = text(&self.object, "/metadata/creationTimestamp").to_owned();
         let (source, listeners) =
-            (Source { needs: LEVEL, created, ..Source::default() }, listeners.collect::<Vec<_>>());
+            (Source { needs: LEVEL, created, claims, ..Source::default() }, listeners.collect::<Vec<_>>());
         let Some(own) = &self.addresses else { return Source { listeners, ..source } };
         let addresses = [&own.outside[..], &own.inside[..]].concat();
         Source {
@@ -128,27 +141,34 @@ impl Gateway {
         }
     }
 
-    /// Hosts that more specific listeners of the same port have.
+    /// Hosts that more specific listeners of the same port have, even if those are not served.
     pub(super) fn others(&self, listener: &Listener) -> Vec<String> {
-        let same = self.listeners.iter().filter(|one| one.port == listener.port && one.is_served());
+        let same = self.listeners.iter().filter(|one| one.port == listener.port);
         let narrower = |one: &&Listener| one.host != listener.host && super::attach::covers(&listener.host, &one.host);
         same.filter(narrower).map(|one| one.host.clone()).collect()
     }
 
-    /// Its status, with the places of the listeners that routes have, one for each route.
-    pub(super) fn status(&self, entrances: &[Entrance], attached: &[usize]) -> Value {
+    /// Its status, with the places of the listeners that routes have, one for each route. `denied` are hosts with their owners.
+    pub(super) fn status(
+        &self,
+        entrances: &[Entrance],
+        attached: &[usize],
+        denied: &BTreeMap<String, String>,
+    ) -> Value {
         let object = &self.object;
         let entrance = |ip: &IpAddr| Entrance { ip: ip.to_string(), ..Entrance::default() };
         let own: Option<Vec<Entrance>> = self.addresses.as_ref().map(|own| own.outside.iter().map(entrance).collect());
         let entrances = own.as_deref().unwrap_or(entrances);
-        let accepted = self.listeners.iter().filter(|one| one.refused.is_none()).count();
+        let accepted =
+            self.listeners.iter().filter(|one| one.refused.is_none() && !denied.contains_key(&one.host)).count();
         let valid = accepted == self.listeners.len();
         let (reason, words) = match (&self.refused, valid) {
             (Some((reason, words)), _) => (*reason, words.as_str()),
             (None, true) => ("Accepted", "every node serves it"),
             (None, false) => ("ListenersNotValid", "some listeners are not valid"),
         };
-        let ports: Vec<u16> = self.listeners.iter().filter(|one| one.is_served()).map(|one| one.port).collect();
+        let served = self.listeners.iter().filter(|one| one.is_served() && !denied.contains_key(&one.host));
+        let ports: Vec<u16> = served.map(|one| one.port).collect();
         let open = entrances.iter().filter(|one| ports.is_empty() || ports.iter().any(|port| one.is_open(*port)));
         let open: Vec<&Entrance> = open.collect();
         let taken = entrance::told(entrances, &ports);
@@ -163,7 +183,7 @@ impl Gateway {
         };
         let listeners = self.listeners.iter().enumerate().map(|(at, one)| {
             let attached = attached.iter().filter(|place| **place == at).count();
-            one.status(object, entrances, attached)
+            one.status(object, entrances, attached, denied.get(&one.host))
         });
         let addresses = open.iter().map(|one| json!({ "type": "IPAddress", "value": one.ip }));
         json!({
@@ -306,15 +326,17 @@ impl Listener {
         entrance::told(entrances, &[self.port]).filter(|_| !is_open).map(|words| ("PortUnavailable", words))
     }
 
-    fn status(&self, gateway: &Value, entrances: &[Entrance], attached: usize) -> Value {
+    fn status(&self, gateway: &Value, entrances: &[Entrance], attached: usize, owner: Option<&String>) -> Value {
         let told = |kind: &str, fault: Option<&Fault>| match fault {
             None => condition(kind, true, kind, "", gateway),
             Some((reason, message)) => condition(kind, false, reason, message, gateway),
         };
-        let (refused, unresolved) = (self.refused.as_ref(), self.unresolved.as_ref());
+        let denied = owner.map(|owner| ("HostnameConflict", registry::conflict(&self.host, owner)));
+        let (refused, unresolved) = (self.refused.as_ref().or(denied.as_ref()), self.unresolved.as_ref());
         let invalid = refused.or(unresolved).map(|(_, words)| ("Invalid", words.clone()));
         let invalid = invalid.or_else(|| self.closed(entrances));
-        let (clash, reason) = self.conflict.map_or((false, "NoConflicts"), |reason| (true, reason));
+        let conflict = self.conflict.or(denied.as_ref().map(|(reason, _)| *reason));
+        let (clash, reason) = conflict.map_or((false, "NoConflicts"), |reason| (true, reason));
         let conditions = [
             told("Accepted", refused),
             told("Programmed", invalid.as_ref()),

@@ -9,6 +9,7 @@ use crate::source::Source;
 use crate::table::Asked;
 
 mod dedicated;
+mod tenants;
 
 /// Objects by plural, namespace and name.
 #[derive(Default)]

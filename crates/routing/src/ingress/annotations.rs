@@ -1,8 +1,8 @@
 //! What ingress-nginx's users say by annotations, as far as it is known here. Main type: [`Annotations`]. Spec:
 //! <https://kubernetes.github.io/ingress-nginx/user-guide/nginx-configuration/annotations/>.
 //!
-//! One that guards access and is not known refuses the Ingress: served without it, it would be open. Any other has no effect, and the
-//! Ingress's author is told.
+//! An annotation that may restrict access and is unsupported or invalid blocks the Ingress, whose paths then answer 503. Any other
+//! unknown annotation has no effect.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +24,13 @@ const OTHERS: &[&str] = &[
     "nginx.org/",
     "konghq.com/",
     "appgw.ingress.kubernetes.io/",
+    "alb.ingress.kubernetes.io/",
+    "haproxy.com/",
+    "nginx.com/",
+    "higress.io/",
+    "k8s.apisix.apache.org/",
+    "ingress.cilium.io/",
+    "zalando.org/",
 ];
 
 /// Beginnings and words of names that guard access, whoever's they are.
@@ -41,12 +48,33 @@ const GUARDS: &[&str] = &[
     "deny-list",
     "middlewares",
     "plugins",
-    "ssl-passthrough",
+    "blocklist",
+    "cidrs",
+    "plugin-config",
+    "policies",
+    "skipper-filter",
     "canary",
     "waf",
     "jwt",
-    "basic-auth",
+    "oidc",
 ];
+
+/// Parts of names that restrict access to a whole host, whichever Ingress serves the path: client certificates above all.
+const HOST_GUARDS: &[&str] =
+    &["auth-tls", "client-ca", "client-crt", "mutual-auth", "tls.options", "server-snippet", "passthrough"];
+
+/// Annotations of other controllers, with the value by which they rule out plain HTTP.
+const TLS_ONLY: &[(&str, &str)] = &[
+    ("kubernetes.io/ingress.allow-http", "false"),
+    ("ingress.kubernetes.io/force-ssl-redirect", "true"),
+    ("traefik.ingress.kubernetes.io/router.tls", "true"),
+    ("haproxy.org/ssl-redirect", "true"),
+    ("nginx.org/redirect-to-https", "true"),
+    ("konghq.com/protocols", "https"),
+];
+
+/// The ports at which Traefik serves an Ingress, by name.
+const ENTRY_POINTS: &str = "traefik.ingress.kubernetes.io/router.entrypoints";
 
 /// Names that look like guards but guard nothing by themselves, and those that are about nginx's own inside.
 const NEUTRAL: &[&str] = &[
@@ -93,6 +121,12 @@ pub struct Annotations {
     pub body_limit: Option<u64>,
     /// Names of those without effect.
     pub ignored: Vec<String>,
+    /// Why the Ingress must not be served.
+    pub refused: Option<String>,
+    /// The reason concerns every path of its hosts.
+    pub whole_host: bool,
+    /// `canary`.
+    pub canary: bool,
 }
 
 impl Default for Annotations {
@@ -108,27 +142,53 @@ impl Default for Annotations {
             backend_timeout: None,
             body_limit: None,
             ignored: Vec::new(),
+            refused: None,
+            whole_host: false,
+            canary: false,
         }
     }
 }
 
 impl Annotations {
     /// Reads those of an Ingress.
-    ///
-    /// # Errors
-    /// Why it must not be served.
-    pub fn read(ingress: &Value) -> Result<Self, String> {
+    #[must_use]
+    pub fn read(ingress: &Value) -> Self {
         let mut all = Self::default();
         for (name, value) in meta::annotations(ingress) {
-            match name.strip_prefix(NGINX) {
-                Some(known) => all.take(known, value.trim()).map_err(|why| format!("annotation {name}: {why}"))?,
-                None if OTHERS.iter().any(|domain| name.starts_with(domain)) && guards(name) => {
-                    return Err(format!("annotation {name}: {UNKNOWN}"));
-                }
-                None => {}
+            let taken = match name.strip_prefix(NGINX) {
+                Some(known) => all.take(known, value.trim()),
+                None => all.take_foreign(name, value.trim()),
+            };
+            let Err(why) = taken else { continue };
+            let whole_host = HOST_GUARDS.iter().any(|word| name.contains(word));
+            if all.refused.is_none() || (whole_host && !all.whole_host) {
+                all.refused = Some(format!("annotation {name}: {why}"));
             }
+            all.whole_host |= whole_host;
+            all.canary |= name.strip_prefix(NGINX) == Some("canary") && value.trim() == "true";
         }
-        Ok(all)
+        all
+    }
+
+    /// Reads an annotation that is not ingress-nginx's.
+    fn take_foreign(&mut self, name: &str, value: &str) -> Result<(), String> {
+        if TLS_ONLY.contains(&(name, value)) {
+            self.to_https = ToHttps::Always;
+        } else if name == ENTRY_POINTS && !value.is_empty() {
+            let has = |names: [&str; 2]| value.split(',').any(|one| names.contains(&one.trim()));
+            match (has(["web", "http"]), has(["websecure", "https"])) {
+                (true, _) => {}
+                (false, true) => self.to_https = ToHttps::Always,
+                // It may be a port that only an internal network reaches.
+                (false, false) => return Err(format!("{value:?} is not supported here; web and websecure are")),
+            }
+        } else if OTHERS.iter().any(|domain| name.starts_with(domain))
+            && guards(name)
+            && !["", "false", "none"].contains(&value)
+        {
+            return Err(UNKNOWN.to_owned());
+        }
+        Ok(())
     }
 
     fn take(&mut self, name: &str, value: &str) -> Result<(), String> {
@@ -161,12 +221,15 @@ impl Annotations {
 const UNKNOWN: &str = "not supported here, and it may guard access";
 
 fn guards(name: &str) -> bool {
-    GUARDS.iter().any(|word| name.contains(word))
+    GUARDS.iter().chain(HOST_GUARDS).any(|word| name.contains(word))
 }
 
 /// Addresses and ranges, by commas. An empty list allows all, as there.
 fn ranges(list: &str) -> Result<BTreeSet<IpNet>, String> {
     let items = list.split(',').map(str::trim).filter(|one| !one.is_empty());
+    if !list.is_empty() && items.clone().next().is_none() {
+        return Err(format!("{list:?} names no addresses"));
+    }
     let range = |one: &str| one.parse::<IpNet>().or_else(|_| one.parse().map(|ip: std::net::IpAddr| IpNet::from(ip)));
     items.map(|one| range(one).map_err(|_| format!("{one:?} is no range of addresses"))).collect()
 }

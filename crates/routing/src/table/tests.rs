@@ -1,7 +1,21 @@
 //! The order of rules, and what they match.
 
 use super::*;
-use crate::source::{Backend, Name, Route};
+use crate::source::{Backend, PathMatch, ToHttps, ValueMatch};
+
+/// The status with which the proxy answers a plain HTTP request for `host/path` from a client on no allowlist, or else the Service.
+pub(crate) fn outcome(table: &Table, url: &str) -> String {
+    let (host, path) = url.split_at(url.find('/').expect("a path"));
+    let (method, headers) = (Method::GET, HeaderMap::new());
+    let asked = Asked { port: 80, host, path, query: "", method: &method, headers: &headers };
+    let Some(Found { rule, .. }) = table.find(&asked) else { return "404".into() };
+    match rule.filters[..] {
+        _ if !rule.clients.is_empty() => "403".into(),
+        _ if rule.to_https == ToHttps::Always => "308".into(),
+        [Filter::Answer(status), ..] => status.to_string(),
+        _ => rule.backends[0].service.name.clone(),
+    }
+}
 
 /// Rules as `name`, what they match; asked as `METHOD path?query header`.
 fn check(rules: &[(&str, Match)], asked: &[(&str, &str)]) {
@@ -56,7 +70,6 @@ fn the_more_specific_match_wins() {
             ("a", prefix("/a")),
             ("exact", path(PathMatch::Exact("/a/b".into()))),
             ("regex", path(PathMatch::Regex("/r/[0-9]+$".into(), false))),
-            ("broken", path(PathMatch::Regex("/(".into(), false))),
         ],
         &[
             ("GET /", "any"),
@@ -82,13 +95,12 @@ fn of_equals_the_older_object_wins_and_other_listeners_hosts_are_theirs() {
         let backends = vec![Backend { service: Name::new("d", name), ..Backend::default() }];
         let rules = vec![Rule { backends, ..Rule::default() }];
         let except = except.iter().map(|host| (*host).to_owned()).collect();
-        let routes = vec![Route { ports: vec![80], hosts: vec![host.into()], except, rules, passthrough: false }];
+        let routes = vec![Route { ports: vec![80], hosts: vec![host.into()], except, rules, ..Route::default() }];
         Source { created: created.into(), routes, ..Source::default() }
     };
     let (young, old) = (source("young", "2026-02", "a.test", &[]), source("old", "2026-01", "a.test", &[]));
     let wide = source("wide", "2026-01", "", &["**.w.test"]);
-    let later = Source { needs: LEVEL + 1, ..source("later", "2020", "a.test", &[]) };
-    let table = Table::new([("a", &young), ("b", &old), ("c", &wide), ("d", &later)]);
+    let table = Table::new([("a", &young), ("b", &old), ("c", &wide)]);
     let find = |host: &str| {
         let (method, headers) = (Method::GET, HeaderMap::new());
         let found = table.find(&Asked { port: 80, host, path: "/", query: "", method: &method, headers: &headers });
@@ -96,4 +108,25 @@ fn of_equals_the_older_object_wins_and_other_listeners_hosts_are_theirs() {
     };
     assert_eq!(find("a.test").as_deref(), Some("old"));
     assert_eq!((find("b.test").as_deref(), find("x.w.test")), (Some("wide"), None));
+}
+
+#[test]
+fn a_rule_that_this_data_plane_cannot_follow_answers_503() {
+    let source = |needs: u32, path: &str, filters: &str| {
+        let rule = format!(
+            r#"{{"matches":[{{"path":{path}}}],"filters":[{filters}],"backends":[{{"service":{{"name":"web"}}}}]}}"#
+        );
+        let json = format!(r#"{{"needs":{needs},"routes":[{{"ports":[80],"hosts":["a.test"],"rules":[{rule}]}}]}}"#);
+        Source::decode(json.as_bytes()).expect("a source")
+    };
+    let (public, admin) = (source(1, r#"{"prefix":"/"}"#, ""), r#"{"prefix":"/admin"}"#);
+    for (protected, path) in [
+        (source(LEVEL + 1, admin, ""), "/admin".to_owned()),
+        (source(1, admin, r#"{"later":1}"#), "/admin".to_owned()),
+        (source(1, r#"{"regex":["/admin(",false]}"#, ""), "/admin".to_owned()),
+        (source(1, r#"{"regex":["/admin[0-9]{500}",false]}"#, ""), format!("/admin{}", "x".repeat(20_000))),
+    ] {
+        let table = Table::new([("public", &public), ("protected", &protected)]);
+        assert_eq!([outcome(&table, &format!("a.test{path}")), outcome(&table, "a.test/x")], ["503", "web"]);
+    }
 }

@@ -1,0 +1,117 @@
+//! The stored form of host claims, and the leader's work to keep it current. Main type: [`ClaimWriter`].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use membership::member::{decode, put};
+use routing::claims::{Claim, Grant};
+use routing::registry::Registry;
+use store::{Guard, Key, Op, Record};
+use tokio::time::{Instant, timeout};
+use tracing::warn;
+
+use crate::context::Context;
+
+/// Prefix of the claims. It is not below `mesh/`, because tenants cause these records and the state's size limit must count them.
+pub(super) const CLAIMS: &str = "mesh-ingress/hosts/";
+
+/// Written once, after the claims that existed before the upgrade. From then on ownership is enforced, and workers that join need
+/// permission to serve.
+pub(super) const ENFORCED: &str = "mesh/ingress";
+
+/// How long a claim outlives its last object, so that deleting and re-creating an Ingress does not give its host away.
+const RELEASE_DELAY: Duration = Duration::from_secs(30);
+
+/// Records in one transaction, of about 1 KiB each at most.
+const BATCH: usize = 256;
+
+/// How long a write may hold up the publishing of routes.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) fn read(record: &Record) -> Option<(Claim, Grant)> {
+    decode(record)
+}
+
+fn key(Claim { host, claimant }: &Claim) -> Key {
+    let gateway = claimant.gateway.as_ref().map(|one| format!("{},{}", one.namespace, one.name)).unwrap_or_default();
+    format!("{CLAIMS}{host},{},{},{gateway}", claimant.namespace, u8::from(claimant.listener)).into()
+}
+
+/// Stores granted claims and releases unused ones, while this node leads.
+#[derive(Debug, Default)]
+pub(super) struct ClaimWriter {
+    unused_since: BTreeMap<Claim, Instant>,
+}
+
+impl ClaimWriter {
+    /// Writes one batch. Returns whether anything was left to do, in which case the caller tries again later.
+    pub(super) async fn write(&mut self, context: &Context, registry: &Registry) -> bool {
+        let (mut guards, ops) = self.plan(registry, Instant::now());
+        if let Some(term) = context.leading().filter(|_| !ops.is_empty()) {
+            guards.push(Guard::Term(term));
+            let written = timeout(WRITE_TIMEOUT, context.write(guards, ops)).await;
+            // A failed guard means that an earlier write has not been read back yet, or that another node leads.
+            match written.unwrap_or_else(|late| Err(late.into())) {
+                Err(error) if !error.is::<crate::context::NotWritten>() => warn!(%error, "failed to store host claims"),
+                _ => {}
+            }
+        }
+        !(registry.is_enforced() && registry.unstored().is_empty() && registry.unused().is_empty())
+    }
+
+    fn plan(&mut self, registry: &Registry, now: Instant) -> (Vec<Guard>, Vec<Op>) {
+        self.unused_since.retain(|claim, _| registry.unused().contains(claim));
+        registry.unused().iter().for_each(|claim| _ = self.unused_since.entry(claim.clone()).or_insert(now));
+        let expired = self.unused_since.iter().filter(|(_, since)| now >= **since + RELEASE_DELAY);
+        let puts = registry.unstored().iter().map(|granted| put(key(&granted.0), granted));
+        let mut ops: Vec<Op> = puts.chain(expired.map(|(claim, _)| Op::Delete(key(claim)))).take(BATCH).collect();
+        if registry.is_enforced() {
+            return (Vec::new(), ops);
+        }
+        if registry.unstored().len() <= BATCH {
+            ops.push(put(ENFORCED.into(), &serde_json::json!({})));
+        }
+        (vec![Guard::Absent(ENFORCED.into())], ops)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use routing::claims::{Claimant, Sharing};
+    use routing::{Name, Source};
+
+    use super::*;
+
+    fn claim(number: usize) -> Claim {
+        Claim { host: format!("{number}.test"), claimant: Claimant { namespace: "a".into(), ..Claimant::default() } }
+    }
+
+    #[test]
+    fn ownership_is_enforced_only_after_every_existing_claim_is_stored() {
+        let (mut registry, mut writer) = (Registry::default(), ClaimWriter::default());
+        let claims = (0..=BATCH).map(|number| (claim(number), Grant::default())).collect();
+        let object = routing::gateway::Key { plural: "ingresses", name: Name::new("a", "web") };
+        registry.set(object, Some(Source { claims, ..Source::default() }), 1);
+        for (count, is_last) in [(BATCH, false), (2, true)] {
+            registry.resolve();
+            let (_, ops) = writer.plan(&registry, Instant::now());
+            let enforces = ops.iter().any(|op| matches!(op, Op::Put { key, .. } if &**key == ENFORCED));
+            assert_eq!((ops.len(), enforces), (count, is_last));
+            for (claim, grant) in registry.unstored().to_vec().into_iter().take(BATCH) {
+                assert!(grant.legacy);
+                registry.set_stored(claim, Some(grant));
+            }
+        }
+    }
+
+    #[test]
+    fn an_unused_claim_is_released_after_a_delay() {
+        let (mut registry, mut writer, start) = (Registry::default(), ClaimWriter::default(), Instant::now());
+        registry.set_policy(Sharing::default(), true);
+        registry.set_stored(claim(1), Some(Grant::default()));
+        registry.resolve();
+        assert_eq!(writer.plan(&registry, start).1, []);
+        let released = Op::Delete("mesh-ingress/hosts/1.test,a,0,".into());
+        assert_eq!(writer.plan(&registry, start + RELEASE_DELAY).1, [released]);
+    }
+}

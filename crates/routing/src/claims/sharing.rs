@@ -1,0 +1,42 @@
+//! The hosts that an administrator lets further namespaces claim. Main type: [`Sharing`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+/// The ConfigMap in `kube-system` that lists them.
+pub const CONFIG_MAP: &str = "mesh-ingress";
+
+/// Its key. Each line is `HOST: NAMESPACE, NAMESPACE`.
+const KEY: &str = "shared-hosts";
+
+/// Stands for every host or every namespace.
+const ALL: &str = "*";
+
+/// Namespaces by host or wildcard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sharing(BTreeMap<String, BTreeSet<String>>);
+
+impl Sharing {
+    /// Reads the ConfigMap. Also returns the lines that are not understood, which share nothing.
+    #[must_use]
+    pub fn read(config_map: &Value) -> (Self, Vec<String>) {
+        let (mut sharing, mut invalid) = (Self::default(), Vec::new());
+        let lines = config_map["data"][KEY].as_str().unwrap_or_default().lines().map(str::trim);
+        for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            let Some((host, namespaces)) = line.split_once(':') else {
+                invalid.push(line.to_owned());
+                continue;
+            };
+            let namespaces = namespaces.split(',').map(|namespace| namespace.trim().to_owned());
+            sharing.0.entry(host.trim().to_ascii_lowercase()).or_default().extend(namespaces);
+        }
+        (sharing, invalid)
+    }
+
+    /// Whether a namespace may make a claim although another namespace has this pattern.
+    pub(super) fn allows(&self, pattern: &str, namespace: &str) -> bool {
+        let entries = [crate::host::written(pattern), ALL].into_iter().filter_map(|host| self.0.get(host));
+        entries.flatten().any(|allowed| allowed == namespace || allowed == ALL)
+    }
+}

@@ -1,0 +1,240 @@
+//! Decisions that involve more than one Ingress, Gateway or route: who owns a host, and whose regular expressions fit in memory.
+//! Main type: [`Registry`].
+//!
+//! Every voter runs one and publishes only what it allows, so data planes of any release follow the decisions. The leader stores the
+//! granted claims.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use imbl::{OrdMap, OrdSet};
+
+use crate::claims::{CONFIG_MAP, Claim, Claimant, Grant, Ledger, Sharing};
+use crate::gateway::Key;
+use crate::host;
+use crate::regex::budget::{self, NAMESPACE_BYTES, TOTAL_BYTES};
+use crate::source::Source;
+
+/// What the controllers report in statuses and events. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Findings {
+    /// Objects that are not served in full.
+    pub rejections: OrdMap<Key, Rejection>,
+    /// Names of the workers that may not serve Ingresses and Gateways.
+    pub excluded_nodes: OrdSet<String>,
+}
+
+/// The parts of an object that are not served because of other objects.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rejection {
+    /// Host patterns, each with the namespace that has it.
+    pub hosts: BTreeMap<String, String>,
+    /// Its regular expressions do not fit in its namespace's share of memory.
+    pub over_budget: bool,
+}
+
+impl Rejection {
+    /// Reasons and messages for the object's author.
+    #[must_use]
+    pub fn messages(&self) -> Vec<(&'static str, String)> {
+        let hosts = self.hosts.first_key_value().map(|(host, owner)| {
+            let more =
+                if self.hosts.len() > 1 { format!(" (and {} more)", self.hosts.len() - 1) } else { String::new() };
+            ("HostnameConflict", conflict(host, owner) + &more)
+        });
+        let budget = self.over_budget.then(|| {
+            let (namespace, total) = (NAMESPACE_BYTES >> 20, TOTAL_BYTES >> 20);
+            let message = format!(
+                "rules with regular expressions answer 503: older objects use this namespace's memory for them \
+                 ({namespace} MiB at most, of {total} MiB in the cluster)"
+            );
+            ("RegexLimitExceeded", message)
+        });
+        hosts.into_iter().chain(budget).collect()
+    }
+}
+
+/// The message for a denied host.
+pub(crate) fn conflict(host: &str, owner: &str) -> String {
+    format!(
+        "host {} is not served: it belongs to namespace {owner}. An administrator can share it in ConfigMap kube-system/{CONFIG_MAP}",
+        host::written(host)
+    )
+}
+
+/// The sources of all objects, and what is allowed of each.
+#[derive(Debug, Default)]
+pub struct Registry {
+    objects: BTreeMap<Key, Object>,
+    /// The claims in the store.
+    stored: Ledger,
+    /// Those, and the claims that the leader has yet to store.
+    granted: Ledger,
+    unstored: Vec<(Claim, Grant)>,
+    unused: BTreeSet<Claim>,
+    sharing: Sharing,
+    /// False until the claims that existed before the upgrade are stored.
+    enforced: bool,
+    /// Whether all decisions must be made again.
+    dirty: bool,
+    /// Objects whose source must be published again.
+    changed: BTreeSet<Key>,
+}
+
+#[derive(Debug)]
+struct Object {
+    source: Source,
+    /// Each claim, with the revision at which the object was first seen to make it.
+    claims: BTreeMap<Claim, u64>,
+    decision: Decision,
+}
+
+#[derive(Debug, Default, PartialEq)]
+struct Decision {
+    /// For each claim, in order: its terms, or the namespace that has the host.
+    claims: Vec<Result<Grant, String>>,
+    over_budget: bool,
+}
+
+impl Registry {
+    /// Sets or removes the source of an object that was last written at `revision`.
+    pub fn set(&mut self, key: Key, source: Option<Source>, revision: u64) {
+        let before = self.objects.remove(&key);
+        let Some(mut source) = source else {
+            self.dirty |= before.is_some();
+            self.changed.insert(key);
+            return;
+        };
+        // The creation time would let a tenant win by adding the host to an old object.
+        let since = |claim: &Claim| before.as_ref().and_then(|old| old.claims.get(claim).copied()).unwrap_or(revision);
+        let claims = std::mem::take(&mut source.claims).into_iter().map(|(claim, _)| (claim.clone(), since(&claim)));
+        let claims: BTreeMap<Claim, u64> = claims.collect();
+        let same = before.filter(|old| {
+            old.claims == claims && old.source.regex_bytes == source.regex_bytes && old.source.created == source.created
+        });
+        self.dirty |= same.is_none();
+        let decision = same.map(|old| old.decision).unwrap_or_default();
+        self.objects.insert(key.clone(), Object { source, claims, decision });
+        self.changed.insert(key);
+    }
+
+    /// Notes that the store has a claim, or no longer has it.
+    pub fn set_stored(&mut self, claim: Claim, grant: Option<Grant>) {
+        match grant {
+            Some(grant) => self.stored.insert(claim, grant),
+            None => self.stored.remove(&claim),
+        }
+        self.dirty = true;
+    }
+
+    /// Sets the hosts that an administrator shares, and whether ownership is enforced yet. If it is not, every claim is granted.
+    pub fn set_policy(&mut self, sharing: Sharing, enforced: bool) {
+        (self.sharing, self.enforced, self.dirty) = (sharing, enforced, true);
+    }
+
+    /// Makes the decisions that are due. Returns the objects for which [`Self::allowed`] may have changed.
+    pub fn resolve(&mut self) -> BTreeSet<Key> {
+        if std::mem::take(&mut self.dirty) {
+            let denied = self.decide_claims();
+            let over_budget = self.over_budget();
+            for (key, object) in &mut self.objects {
+                let outcome = |claim: &Claim| {
+                    self.granted.get(claim).cloned().ok_or_else(|| denied.get(claim).cloned().unwrap_or_default())
+                };
+                let claims = object.claims.keys().map(outcome).collect();
+                let decision = Decision { claims, over_budget: over_budget.contains(key) };
+                if decision != object.decision {
+                    object.decision = decision;
+                    self.changed.insert(key.clone());
+                }
+            }
+        }
+        std::mem::take(&mut self.changed)
+    }
+
+    /// Decides the claims that are not stored, oldest first. Returns the denied ones with the owners of their hosts.
+    fn decide_claims(&mut self) -> BTreeMap<Claim, String> {
+        let all = || self.objects.values().flat_map(|object| &object.claims);
+        let used: BTreeSet<&Claim> = all().map(|(claim, _)| claim).collect();
+        self.unused = self.stored.claims().filter(|claim| !used.contains(claim)).collect();
+        let mut pending: Vec<_> = all().filter(|(claim, _)| self.stored.get(claim).is_none()).collect();
+        pending.sort_by_key(|(claim, since)| (**since, !claim.claimant.listener));
+        let (mut granted, mut unstored, mut denied) = (self.stored.clone(), Vec::new(), BTreeMap::new());
+        for (claim, _) in pending {
+            if granted.get(claim).is_some() {
+                continue;
+            }
+            let legacy = || Ok(Grant { legacy: true, ..Grant::default() });
+            match if self.enforced { granted.decide(claim, &self.sharing) } else { legacy() } {
+                Ok(grant) => {
+                    granted.insert(claim.clone(), grant.clone());
+                    unstored.push((claim.clone(), grant));
+                }
+                Err(owner) => _ = denied.insert(claim.clone(), owner),
+            }
+        }
+        (self.granted, self.unstored) = (granted, unstored);
+        denied
+    }
+
+    fn over_budget(&self) -> BTreeSet<Key> {
+        let mut users: Vec<_> = self.objects.iter().filter(|(_, object)| object.source.regex_bytes > 0).collect();
+        users.sort_by_key(|(_, object)| object.source.created.as_str());
+        let users = users.into_iter().map(|(key, one)| (key, key.name.namespace.as_str(), one.source.regex_bytes));
+        budget::over_budget(&users.collect::<Vec<_>>()).into_iter().cloned().collect()
+    }
+
+    /// What data planes may serve of an object, and what was taken out.
+    #[must_use]
+    pub fn allowed(&self, key: &Key) -> Option<(Source, Rejection)> {
+        let Object { source, claims, decision } = self.objects.get(key)?;
+        let (mut source, mut denied) = (source.clone(), BTreeMap::new());
+        for (claim, outcome) in claims.keys().zip(&decision.claims) {
+            match outcome {
+                Ok(grant) => source.claims.push((claim.clone(), grant.clone())),
+                Err(owner) => _ = denied.insert((claim.host.as_str(), &claim.claimant), owner),
+            }
+        }
+        let mut rejection = Rejection { over_budget: decision.over_budget, ..Rejection::default() };
+        let mut is_granted = |host: &str, claimant: Option<&Claimant>| {
+            let owner = claimant.and_then(|claimant| denied.get(&(host, claimant)).map(|owner| (*owner).clone()));
+            owner.map(|owner| rejection.hosts.insert(host.to_owned(), owner)).is_none()
+        };
+        // A Gateway with addresses of its own takes no traffic from anyone else, so it serves denied hosts too.
+        source.listeners.retain(|listener| is_granted(&listener.host, listener.claimant.as_ref()));
+        for route in &mut source.routes {
+            route.hosts.retain(|host| is_granted(host, route.claimant.as_ref()));
+        }
+        source.routes.retain(|route| !route.hosts.is_empty());
+        if decision.over_budget {
+            budget::block_all(source.rules_mut());
+        }
+        Some((source, rejection))
+    }
+
+    /// Whether a namespace may order a certificate for a host.
+    #[must_use]
+    pub fn holds(&self, namespace: &str, host: &str) -> bool {
+        self.granted.holds(namespace, host)
+    }
+
+    /// Granted claims that the leader has yet to store, oldest first.
+    #[must_use]
+    pub fn unstored(&self) -> &[(Claim, Grant)] {
+        &self.unstored
+    }
+
+    /// Stored claims that no object makes any more. They count until the leader releases them.
+    #[must_use]
+    pub fn unused(&self) -> &BTreeSet<Claim> {
+        &self.unused
+    }
+
+    /// Whether the claims that existed before the upgrade are stored.
+    #[must_use]
+    pub fn is_enforced(&self) -> bool {
+        self.enforced
+    }
+}
+
+#[cfg(test)]
+mod tests;
