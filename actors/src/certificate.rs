@@ -1,11 +1,12 @@
 //! This node's certificates. Between members only keys count; joiners look at the node's own, since their tokens pin the authority:
-//! [`renew`] keeps it one of that in force. Clients of the kubelet's port see one that the API's authority signed: [`kubelet`].
+//! [`renew`] keeps it one of that in force. Clients of the kubelet's port see one that the API's authority signed, except on
+//! workers: [`kubelet`].
 
 use std::time::Duration;
 
 use auth::certificate::Revoked;
-use membership::{NodeId, member, trust};
-use net::ca::{Profile, San, csr, csr_fingerprint};
+use membership::{NodeId, VoterPreference, member, trust};
+use net::ca::{Ca, CaKind, Profile, San, csr, csr_fingerprint};
 use net::{Dial, KeyPairP256, Method, Protocol, calls, key};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -95,8 +96,13 @@ pub(crate) async fn sign_kubelet(context: &Context, id: NodeId, request: &[u8]) 
     // The member asks as soon as it sees its new address recorded, possibly by another voter.
     let view = context.newest_view().await?;
     let held = context.cluster_key.borrow().clone().ok_or("this node holds no secrets")?;
-    let authority = Secrets::open(&view, &held)?.api;
     let member = member::member(&view, id).ok_or("no such member")?;
+    let authority = match member.voter {
+        // Every member's name and addresses are also the API server's, and a worker chooses its own. With a certificate of the API's
+        // CA it could pass for the API server and collect clients' tokens, so it gets one from a CA that is then discarded.
+        VoterPreference::Barred => Ca::create(CaKind::Api, "untrusted-worker", clock::system())?,
+        _ => Secrets::open(&view, &held)?.api,
+    };
     let addresses = member.addresses.iter().map(|address| San::Ip(address.ip()));
     let sans = addresses.chain([San::Dns(member.name.clone())]).collect();
     let profile = Profile::Server { name: format!("system:node:{}", member.name), sans };

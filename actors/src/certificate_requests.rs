@@ -4,6 +4,8 @@
 //!
 //! Kubelets of Mesh need none of this: their certificates come with their membership.
 
+mod serving;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use std::time::Duration;
 use api::kinds::access_review::SUBJECT_ACCESS_REVIEW;
 use api::kinds::certificate_signing_request::signer::{self, Purpose};
 use api::kinds::certificate_signing_request::{CERTIFICATE_SIGNING_REQUEST, Request};
-use api::kinds::read::is_true;
+use api::kinds::read::{is_true, text};
 use api::{condition, meta};
 use apiserver::{Client, object};
 use auth::User;
@@ -73,6 +75,12 @@ impl CertificateRequests {
         } else if let Some(right) = signer::right_of_kubelet(&one) {
             approve(client, one, right, now).await?;
         } else if let Some(wanted) = signer::due(&one) {
+            let wanted = wanted.and_then(|(purpose, request)| {
+                if purpose == Purpose::Server {
+                    serving::check(view, text(&one, "/spec/username"), &request)?;
+                }
+                Ok((purpose, request))
+            });
             let key = self.0.cluster_key.borrow().clone().ok_or("this node holds no secrets of the cluster")?;
             answer(client, &Secrets::open(view, &key)?, one, wanted, now).await?;
         }
@@ -134,17 +142,20 @@ async fn answer(
 /// What is written into the certificate.
 fn profile(purpose: Purpose, request: &Request) -> Profile {
     let name = request.name.clone();
-    let address = |bytes: &Vec<u8>| match bytes.len() {
-        4 => <[u8; 4]>::try_from(bytes.as_slice()).ok().map(IpAddr::from),
-        _ => <[u8; 16]>::try_from(bytes.as_slice()).ok().map(IpAddr::from),
-    };
     match purpose {
         Purpose::Client => Profile::Client { user: name, groups: request.organizations.clone() },
         Purpose::Server => {
-            let addresses = request.addresses.iter().filter_map(address).map(San::Ip);
+            let addresses = addresses(request).map(San::Ip);
             Profile::Server { name, sans: request.hosts.iter().cloned().map(San::Dns).chain(addresses).collect() }
         }
     }
+}
+
+fn addresses(request: &Request) -> impl Iterator<Item = IpAddr> {
+    request.addresses.iter().filter_map(|bytes| match bytes.len() {
+        4 => <[u8; 4]>::try_from(bytes.as_slice()).ok().map(IpAddr::from),
+        _ => <[u8; 16]>::try_from(bytes.as_slice()).ok().map(IpAddr::from),
+    })
 }
 
 impl Work for CertificateRequests {
