@@ -6,8 +6,9 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use membership::{Member, NodeId, VoterPreference, features, keys, member};
 use net::calls::{
-    ANNOUNCE, ANSWERS, CERTIFY, CERTIFY_KUBELET, ECHO, FIND_IMAGE, GIVE_KEY, HEARTBEAT, HINTS, IMAGE_PART, LEAVE,
-    MEMBERS, MEMBERS_SINCE, RECORDS, REMOVE_VOLUME, ROTATION, ROUTES, SET_ADDRESSES, SETTINGS, TAKE_KEY, WHOSE,
+    ANNOUNCE, ANSWERS, API_UNREACHABLE, CERTIFY, CERTIFY_KUBELET, ECHO, FIND_IMAGE, GIVE_KEY, HEARTBEAT, HINTS,
+    IMAGE_PART, LEAVE, MEMBERS, MEMBERS_SINCE, RECORDS, REMOVE_VOLUME, ROTATION, ROUTES, SET_ADDRESSES, SETTINGS,
+    TAKE_KEY, WHOSE,
 };
 use net::gossip::Heard;
 use net::seal::SealKey;
@@ -104,6 +105,9 @@ impl Serve for Rpc {
                     debug!(?caller, %error, "failed to exchange address hints");
                 }
             });
+        }
+        if method == API_UNREACHABLE {
+            return Box::pin(async move { crate::api_access::serve(&self.context, caller, channel).await });
         }
         if method == ROUTES {
             return Box::pin(async move {
