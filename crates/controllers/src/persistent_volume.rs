@@ -16,6 +16,7 @@ use api::{
             index::{self, free_of},
         },
         persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, index::WANTS},
+        pod::POD,
         read::text,
         storage_class::{STORAGE_CLASS, is_default},
     },
@@ -32,6 +33,7 @@ use crate::{
 
 mod bind;
 mod claims;
+mod first_use;
 mod local;
 mod provision;
 mod reclaim;
@@ -47,6 +49,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&PERSISTENT_VOLUME), keys: of_volume },
         Watch { kinds: Kinds::One(&PERSISTENT_VOLUME_CLAIM), keys: of_claim },
         Watch { kinds: Kinds::One(&STORAGE_CLASS), keys: of_class },
+        Watch { kinds: Kinds::One(&POD), keys: first_use::of_pod },
     ],
     facts: change::no_facts,
     reconcile,
@@ -105,7 +108,11 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     match (key.namespace.as_str(), key.name.as_str()) {
         ("", wanted) if wanted.contains('/') => run.waiting(wanted),
         ("", name) => view.get(&PERSISTENT_VOLUME, "", name).map(|one| plan(run.volume(&one))).unwrap_or_default(),
-        (namespace, name) => run.claim(namespace, name),
+        (namespace, name) => {
+            let mut plan = run.claim(namespace, name);
+            plan.actions.extend(first_use::record(view, namespace, name));
+            plan
+        }
     }
 }
 

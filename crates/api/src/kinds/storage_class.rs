@@ -57,6 +57,9 @@ pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// The provisioner of Mesh, and the CSI driver of its volumes: folders on the node of the first pod.
 pub const LOCAL: &str = "local.mesh.dev";
 
+/// Annotation on a volume of [`LOCAL`] that a pod has used. Its node then no longer creates the directory if it is missing.
+pub const LOCAL_INITIALIZED: &str = "local.mesh.dev/initialized";
+
 /// Name of the class of [`LOCAL`] that every cluster has.
 pub const LOCAL_CLASS: &str = "local";
 

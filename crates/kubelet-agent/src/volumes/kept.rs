@@ -24,6 +24,9 @@ const FOLDER: u32 = 0o2770;
 /// Folder of the node's own volumes: nobody else walks into it.
 const VOLUMES: u32 = 0o700;
 
+const MISSING: &str =
+    "the volume's data is missing on this node. Restore the directory, or create it to start with an empty volume";
+
 /// Makes a volume's folder where that is wanted, and gives it with all that is in it to a group, once for each pod: `marker`
 /// is a folder of the pod's that is there afterwards. Blocks.
 ///
@@ -33,11 +36,15 @@ pub fn prepare(path: &Path, marker: &Path, make: bool, root_only: bool, group: O
     if marker.is_dir() && path.is_dir() {
         return Ok(());
     }
-    if make {
+    // If this pod has had the directory before, it was lost.
+    if make && !marker.is_dir() {
         path.parent().map_or(Ok(()), |parent| folder(parent, VOLUMES))?;
         folder(path, OPEN)?;
     }
-    let known = fs::metadata(path).map_err(|_| io::Error::other(format!("path {path:?} does not exist")))?;
+    let known = fs::metadata(path).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => io::Error::other(format!("path {path:?} does not exist: {MISSING}")),
+        _ => io::Error::other(format!("path {path:?} cannot be read: {error}")),
+    })?;
     if !known.is_dir() {
         return Err(io::Error::other(format!("path {path:?} is not a directory")));
     }
@@ -164,7 +171,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (path, marker) = (dir.path().join("none"), dir.path().join("marker"));
         let error = prepare(&path, &marker, false, false, None).unwrap_err();
-        assert_eq!(error.to_string(), format!("path {path:?} does not exist"));
+        assert_eq!(error.to_string(), format!("path {path:?} does not exist: {MISSING}"));
         assert!(!marker.exists());
+        prepare(&path, &marker, true, false, None).unwrap();
+        fs::remove_dir(&path).unwrap();
+        assert!(
+            prepare(&path, &marker, true, false, None).is_err() && !path.exists(),
+            "a lost directory came back empty"
+        );
     }
 }

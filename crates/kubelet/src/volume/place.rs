@@ -11,7 +11,7 @@ use api::{
     kinds::{
         persistent_volume_claim::BIND_COMPLETED,
         read::{is_true, items, text},
-        storage_class::LOCAL,
+        storage_class::{LOCAL, LOCAL_INITIALIZED},
     },
     meta,
 };
@@ -157,7 +157,8 @@ fn bound(
         return Err(VolumeError::Failed(NO_DRIVER.to_owned()));
     }
     let read_only = is_true(volume, "/spec/csi/readOnly");
-    Ok(Place { path: sources.node.volumes_dir.join(handle), source: kept(true), read_only })
+    let is_new = meta::annotation(volume, LOCAL_INITIALIZED).is_none();
+    Ok(Place { path: sources.node.volumes_dir.join(handle), source: kept(is_new), read_only })
 }
 
 /// Whether a handle is the name of one folder, none that could be hidden or lead elsewhere.

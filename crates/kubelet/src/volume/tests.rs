@@ -199,6 +199,9 @@ fn a_claim_leads_to_what_it_is_bound_to() {
     check(json!({"spec": {"hostPath": {"path": "/x", "type": "Directory"}}}), Ok(("/x", host, None)));
     check(json!({"spec": {"local": {"path": "/mnt/a"}}}), Ok(("/mnt/a", kept(false), Some(7))));
     check(ours("pvc-1"), Ok(("/volumes/pvc-1", kept(true), Some(7))));
+    let mut used = ours("pvc-1");
+    used["metadata"] = json!({"annotations": {"local.mesh.dev/initialized": "true"}});
+    check(used, Ok(("/volumes/pvc-1", kept(false), Some(7))));
     let no_driver = "no volume plugin matched: this node has no driver for this kind of volume";
     for handle in ["..", "a/b", "/etc", ".hidden", ""] {
         check(ours(handle), Err(no_driver));

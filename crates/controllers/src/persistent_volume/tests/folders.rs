@@ -65,3 +65,34 @@ fn a_node_is_where_the_class_lets_it_be() {
         assert_eq!(told[0], UPDATE_CLAIM, "the scheduler chooses again: {told:?}");
     }
 }
+
+#[test]
+fn a_local_volume_is_marked_once_a_pod_has_started_with_it() {
+    use api::kinds::{pod::POD, storage_class::LOCAL_INITIALIZED};
+
+    let selected = json!({ "metadata": { "annotations": { SELECTED_NODE: "n1" } } });
+    let state = |state: &str, at: &str| json!({ state: { "startedAt": format!("2026-01-{at}T00:00:00Z") } });
+    for (node, phase, state, expect) in [
+        ("n1", "Pending", json!({ "waiting": {} }), None),
+        ("n1", "Running", state("running", "03"), Some("true")),
+        ("n1", "Succeeded", state("terminated", "03"), Some("true")),
+        // It used an earlier claim of this name.
+        ("n1", "Succeeded", state("terminated", "01"), None),
+        ("n2", "Running", state("running", "03"), None),
+    ] {
+        let world = World::default().class(LOCAL_CLASS, class(LOCAL, LATER)).ready("n1");
+        let mut world = world.claimed(claim(LOCAL_CLASS.into(), selected.clone()));
+        world.settle(&[of_claim(), Key::new("", "pvc-u-c")]);
+        let created = json!({ "metadata": { "creationTimestamp": "2026-01-02T00:00:00Z" } });
+        let volume = with(Value::clone(&world.object(&PERSISTENT_VOLUME, "", "pvc-u-c")), created);
+        let pod = json!({
+            "spec": { "nodeName": node, "volumes": [{ "name": "v", "persistentVolumeClaim": { "claimName": C } }] },
+            "status": { "phase": phase, "containerStatuses": [{ "state": state }] },
+        });
+        let woken = World::keys(&CONTROLLER, &POD, "n", "p", None, Some(pod.clone()));
+        let mut world = world.with(&PERSISTENT_VOLUME, "", "pvc-u-c", volume).with(&POD, "n", "p", pod);
+        world.settle(&woken);
+        let volume = world.object(&PERSISTENT_VOLUME, "", "pvc-u-c");
+        assert_eq!(meta::annotation(&volume, LOCAL_INITIALIZED), expect, "{node} {phase} {state}");
+    }
+}

@@ -1,0 +1,66 @@
+//! Records on a local volume that a pod has used it. Main function: [`record`].
+//!
+//! A node creates a volume's directory only until then. The record is in the cluster's state, because anything on the node could
+//! be lost together with the directory.
+
+use api::{
+    kinds::{
+        persistent_volume::PERSISTENT_VOLUME,
+        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
+        pod::{CLAIM_INDEX, POD, claim_name},
+        read::{items, text},
+        storage_class::LOCAL_INITIALIZED,
+    },
+    meta,
+};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::{bind, local, reclaim};
+use crate::{Action, Change, Key, View};
+
+/// The claims of a pod whose containers have started.
+pub(super) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
+    if !change.may_have("claimName") && !change.may_have("volumeClaimTemplate") {
+        return;
+    }
+    let Some(pod) = change.after() else { return };
+    if last_start(&pod) > change.before().and_then(|pod| last_start(&pod)) {
+        let names = items(&pod, "/spec/volumes").iter().filter_map(|volume| claim_name(&pod, volume));
+        keys.extend(names.map(|name| Key::new(change.namespace(), name)));
+    }
+}
+
+/// Annotates the local volume of a claim once a pod has started with it.
+pub(super) fn record(view: &dyn View, namespace: &str, name: &str) -> Option<Action> {
+    let claim = view.get(&PERSISTENT_VOLUME_CLAIM, namespace, name)?;
+    let volume = view.get(&PERSISTENT_VOLUME, "", text(&claim, "/spec/volumeName"))?;
+    if !reclaim::is_ours(&volume)
+        || meta::annotation(&volume, LOCAL_INITIALIZED).is_some()
+        || text(&volume, "/spec/claimRef/uid") != meta::uid(&claim)
+    {
+        return None;
+    }
+    let index = format!("{namespace}/{name}");
+    view.by_index(&POD, CLAIM_INDEX, &index).find(|pod| has_mounted(pod, &volume))?;
+    let mut new = Value::clone(&volume);
+    bind::annotate(&mut new, LOCAL_INITIALIZED, Some("true"));
+    bind::changed(&PERSISTENT_VOLUME, &volume, new)
+}
+
+fn has_mounted(pod: &Value, volume: &Value) -> bool {
+    let Some(started) = last_start(pod) else { return false };
+    // A pod that has finished may have used an earlier claim of the same name.
+    let has_finished = ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
+    local::node_of(volume) == Some(text(pod, "/spec/nodeName"))
+        && (!has_finished || Some(started) >= meta::parse_time(meta::creation_timestamp(volume)))
+}
+
+/// When a container of the pod last started. All volumes are mounted before the first one does.
+fn last_start(pod: &Value) -> Option<Timestamp> {
+    let statuses = items(pod, "/status/initContainerStatuses").iter().chain(items(pod, "/status/containerStatuses"));
+    let starts = statuses.flat_map(|status| {
+        [&status["state"]["running"], &status["state"]["terminated"], &status["lastState"]["terminated"]]
+    });
+    starts.filter_map(|state| meta::parse_time(state["startedAt"].as_str()?)).max()
+}
