@@ -2,8 +2,10 @@
 //!
 //! A transaction costs what it changed times who asked for it, never the number of all watchers: it is dispatched
 //! through `topics`. Each watcher has a small buffer (`subscription`); one that overflows reads on from the window, and
-//! only where that no longer reaches back is it ended. No runtime is assumed: a watch is a plain stream.
+//! then from the `overflow` of its collection, and is ended only if both have dropped its events.
+//! No runtime is assumed: a watch is a plain stream.
 
+mod overflow;
 mod part;
 mod subscription;
 mod topics;
@@ -15,6 +17,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 
 use crate::{Batch, Revision, Scope, State, View, Watch, WatchError, Window};
+use overflow::Overflow;
 use subscription::Subscription;
 use topics::Topics;
 use watcher::Watcher;
@@ -27,6 +30,7 @@ pub struct Hub(Arc<Mutex<Inner>>);
 struct Inner {
     /// Equal to the state's, kept apart so that watchers never hold up `apply`.
     window: Window,
+    overflow: Overflow,
     newest: Revision,
     compacted: Revision,
     topics: Topics,
@@ -49,7 +53,7 @@ impl Hub {
         let wakers = {
             let inner = &mut *self.0.lock();
             inner.newest = first.revision;
-            if let Some(evicted) = inner.window.push(batch.clone()) {
+            if let Some(evicted) = inner.window.push_and_evict(batch.clone(), |evicted| inner.overflow.push(evicted)) {
                 inner.compacted = evicted;
             }
             inner.topics.dispatch(batch)
@@ -65,6 +69,7 @@ impl Hub {
             let seen = std::mem::replace(&mut inner.newest, state.revision());
             inner.window = state.window().clone();
             inner.compacted = state.view().compacted();
+            inner.overflow = Overflow::new(inner.compacted);
             inner.topics.subscriptions().filter_map(|subscription| subscription.fall_behind(seen)).collect()
         };
         wakers.into_iter().for_each(std::task::Waker::wake);
@@ -73,10 +78,10 @@ impl Hub {
     /// Events after `after` within `scope`: in order, none missed, none twice, one batch per transaction.
     ///
     /// # Errors
-    /// [`WatchError::Compacted`] where the window no longer reaches back to `after`.
+    /// [`WatchError::Compacted`] if events of the scope after `after` may have been dropped.
     pub fn watch(&self, scope: Scope, after: Revision) -> Result<Watch, WatchError> {
         let inner = &mut *self.0.lock();
-        if after < inner.compacted {
+        if after < inner.compacted && inner.overflow.after(&scope.prefix, after).is_none() {
             return Err(WatchError::Compacted { wanted: after, oldest: inner.compacted });
         }
         let subscription = Arc::new(Subscription::new(inner.next_subscription, scope, after));

@@ -32,6 +32,11 @@ pub struct Window {
 impl Window {
     /// Adds a transaction; returns the newest revision that had to make room.
     pub(crate) fn push(&mut self, batch: Batch) -> Option<Revision> {
+        self.push_and_evict(batch, |_| {})
+    }
+
+    /// As [`Self::push`], and passes each evicted transaction to `on_evict`, oldest first.
+    pub(crate) fn push_and_evict(&mut self, batch: Batch, mut on_evict: impl FnMut(&Batch)) -> Option<Revision> {
         if batch.is_empty() {
             return None;
         }
@@ -45,6 +50,7 @@ impl Window {
             self.events -= oldest.len();
             self.bytes -= weight(&oldest);
             evicted = revision(&oldest);
+            on_evict(&oldest);
         }
         evicted
     }
@@ -82,7 +88,7 @@ fn revision(batch: &Batch) -> Option<Revision> {
 }
 
 /// What dropping a batch would free: old content. The new content is in the state, or is a later event's old one.
-fn weight(batch: &Batch) -> usize {
+pub(crate) fn weight(batch: &Batch) -> usize {
     let old = |event: &Event| event.old.as_deref().map_or(0, Record::weight);
     batch.iter().map(|event| EVENT_OVERHEAD_BYTES + old(event)).sum()
 }

@@ -181,7 +181,7 @@ impl Feed {
                 biased;
                 () = self.lease.as_mut() => return None,
                 batch = watch.next() => batch?,
-                () = self.deadline.as_mut() => return self.last(),
+                () = self.deadline.as_mut() => return self.last().await,
                 () = tick(self.bookmarks.as_mut()) => match self.bookmark().await {
                     Some(changes) => return Some(changes),
                     None => continue,
@@ -266,11 +266,18 @@ impl Feed {
         Some(vec![Change::Bookmark { revision: self.seen, initial: false }])
     }
 
-    /// The bookmark at the watch's time-out.
-    fn last(&mut self) -> Option<Vec<Change>> {
+    /// Ends the watch at its timeout. The last bookmark is at the newest revision, so that the client can resume from it.
+    async fn last(&mut self) -> Option<Vec<Change>> {
+        if self.bookmarks.is_none() {
+            self.watch = None;
+            return None;
+        }
+        let mut changes = self.bookmark().await.unwrap_or_default();
         self.watch = None;
-        self.bookmarks.as_ref()?;
-        Some(vec![Change::Bookmark { revision: self.seen, initial: false }])
+        if !matches!(changes.last(), Some(Change::Bookmark { .. } | Change::Failed(_))) {
+            changes.push(Change::Bookmark { revision: self.seen, initial: false });
+        }
+        Some(changes)
     }
 }
 

@@ -8,7 +8,7 @@ use std::{collections::VecDeque, task::Waker};
 
 use parking_lot::Mutex;
 
-use super::part::within;
+use super::{overflow::Overflow, part::within};
 use crate::{Batch, Revision, Scope, WatchError, Window};
 
 /// Transactions a live watcher may leave unread: some 10 ms of a busy cluster. More is read from the window.
@@ -100,14 +100,15 @@ impl Subscription {
     }
 
     /// Reads a further part of the window, called under the hub's lock.
-    pub(super) fn catch_up(&self, window: &Window, compacted: Revision) {
+    pub(super) fn catch_up(&self, window: &Window, overflow: &Overflow, compacted: Revision) {
         let mut inner = self.inner.lock();
         let Some(mut reached) = inner.behind else { return };
-        if reached < compacted {
+        let evicted = overflow.after(&self.scope.prefix, reached);
+        if reached < compacted && evicted.is_none() {
             inner.ended.get_or_insert(WatchError::Lagged);
             return;
         }
-        for (scanned, batch) in window.after(reached).enumerate() {
+        for (scanned, batch) in evicted.into_iter().flatten().chain(window.after(reached)).enumerate() {
             if scanned == SCANNED_BATCHES || inner.buffer.len() == BUFFERED_BATCHES {
                 inner.behind = Some(reached);
                 return;

@@ -147,3 +147,26 @@ fn shares_one_batch_among_the_watchers_of_a_scope() {
     let [one, two] = watches.each_mut().map(|watch| watch.next().now_or_never().unwrap().unwrap().unwrap());
     assert!(Arc::ptr_eq(&one, &two) && one.len() == 1);
 }
+
+#[test]
+fn a_busy_collection_expires_only_its_own_watches() {
+    let (mut state, hub) = (State::default(), Hub::default());
+    let mut slow = hub.watch(scope("core/quiet/ns/"), Revision(0)).unwrap();
+    let early: Vec<u64> = (0..600).map(|_| write(&mut state, &hub, "core/quiet/ns/a").0).collect();
+    write(&mut state, &hub, "core/quiet/other/a");
+    for _ in 0..(crate::WINDOW_BYTES + overflow::OVERFLOW_BYTES) / 500_000 + 3 {
+        let index = state.applied().index + 1;
+        let op = put("core/busy/ns/a", &index.to_string().repeat(200_000));
+        hub.publish(&state.apply(Entry { index, term: 1 }, &command(index.into(), vec![], vec![op])).events);
+    }
+    let all = [early, vec![write(&mut state, &hub, "core/quiet/ns/a").0]].concat();
+    assert!(state.view().compacted() > Revision(601));
+    let from =
+        |hub: &Hub, prefix: &str, after| hub.watch(scope(prefix), Revision(after)).map(|mut watch| drain(&mut watch));
+    assert_eq!(drain(&mut slow), (all.clone(), None));
+    assert_eq!(from(&hub, "core/quiet/ns/", 7), Ok((all[7..].to_vec(), None)));
+    assert_eq!(from(&hub, "core/unused/", 0), Ok((vec![], None)));
+    assert!(from(&hub, "core/busy/", 0).is_err() && from(&hub, "core/", 0).is_err());
+    // A snapshot does not say what was evicted before it.
+    assert!(from(&Hub::new(&state), "core/quiet/ns/", 7).is_err());
+}

@@ -38,8 +38,8 @@ impl Stream for Watcher {
                     return Poll::Ready(Some(Err(error)));
                 }
                 Buffered::Behind => {
-                    let Inner { window, compacted, .. } = &*self.hub.0.lock();
-                    self.subscription.catch_up(window, *compacted);
+                    let Inner { window, overflow, compacted, .. } = &*self.hub.0.lock();
+                    self.subscription.catch_up(window, overflow, *compacted);
                 }
             }
         }

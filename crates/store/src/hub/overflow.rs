@@ -1,0 +1,88 @@
+//! Events that have left the shared window, retained per collection. Main type: [`Overflow`].
+//!
+//! The window evicts the oldest transaction of any collection, so one busy collection would expire the watches of all
+//! others. The overflow evicts from its largest collection instead. It is local to a node and is not in snapshots.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use super::part::part;
+use crate::{Batch, Revision, window::weight};
+
+/// Bytes retained across all collections: about 2,500 changes of a pod.
+pub(super) const OVERFLOW_BYTES: usize = 4 << 20;
+
+/// Collections that are tracked. Only the churn of very many custom kinds reaches it, which restarts the overflow.
+const COLLECTIONS_MAX: usize = 4_096;
+
+/// The newest evicted events of each collection. A collection is the first two segments of a key.
+#[derive(Debug, Default)]
+pub(super) struct Overflow {
+    /// Nothing is known of events up to this revision.
+    floor: Revision,
+    collections: BTreeMap<Arc<str>, Collection>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Collection {
+    batches: VecDeque<Batch>,
+    bytes: usize,
+    /// Revision of the newest event that was dropped.
+    dropped: Revision,
+}
+
+impl Overflow {
+    /// An empty overflow for a window that begins after `floor`.
+    pub(super) fn new(floor: Revision) -> Self {
+        Self { floor, ..Self::default() }
+    }
+
+    /// Takes a transaction that the window has evicted.
+    pub(super) fn push(&mut self, batch: &Batch) {
+        let mut places: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+        for (place, event) in batch.iter().enumerate() {
+            if let Some(name) = collection(&event.subject().key) {
+                places.entry(name).or_default().push(place);
+            }
+        }
+        for (name, places) in places {
+            let (events, collection) = (part(batch, &places), self.collections.entry(name.into()).or_default());
+            collection.bytes += weight(&events);
+            self.bytes += weight(&events);
+            collection.batches.push_back(events);
+        }
+        while self.bytes > OVERFLOW_BYTES
+            && let Some(largest) = self.collections.values_mut().max_by_key(|collection| collection.bytes)
+            && let Some(oldest) = largest.batches.pop_front()
+        {
+            largest.bytes -= weight(&oldest);
+            self.bytes -= weight(&oldest);
+            largest.dropped = oldest[0].revision;
+        }
+        if self.collections.len() > COLLECTIONS_MAX {
+            *self = Self::new(batch[0].revision);
+        }
+    }
+
+    /// The evicted transactions after a revision in the collection of a key prefix, oldest first. `None` if some were
+    /// dropped, or if the prefix spans several collections.
+    pub(super) fn after<'a>(
+        &'a self,
+        prefix: &str,
+        revision: Revision,
+    ) -> Option<impl Iterator<Item = &'a Batch> + use<'a>> {
+        let found = self.collections.get(collection(prefix)?);
+        let is_complete = revision >= self.floor && found.is_none_or(|found| revision >= found.dropped);
+        let newer = move |found: &'a Collection| {
+            found.batches.range(found.batches.partition_point(|batch| batch[0].revision <= revision)..)
+        };
+        is_complete.then(|| found.into_iter().flat_map(newer))
+    }
+}
+
+fn collection(key: &str) -> Option<&str> {
+    key.match_indices('/').nth(1).map(|(at, _)| &key[..at])
+}
