@@ -2,7 +2,8 @@
 //! Spec: <https://kubernetes.io/docs/concepts/architecture/garbage-collection/>.
 //!
 //! A View is one revision of everything, so an owner that is not in it does not exist: there is no graph to build and
-//! nothing to ask again. An owner of a kind that is not served is never taken for gone.
+//! nothing to ask again. An owner of a kind that is not served counts as gone only if its deletion was observed, as
+//! happens when a CustomResourceDefinition is deleted together with its objects.
 
 use api::{kinds::Kind, meta};
 use jiff::Timestamp;
@@ -73,7 +74,7 @@ fn waits(object: &Value, finalizer: &str) -> bool {
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let actions: Vec<Action> = match key.name.strip_prefix(GONE) {
-        Some(uid) => collect_all(view, view.by_owner(uid)),
+        Some(uid) => collect_all(view, view.by_owner(uid), Some(uid)),
         None => find(view, key).map(|object| attend(view, &object)).unwrap_or_default(),
     };
     let wake_at = (actions.len() >= DEPENDENTS).then_some(now);
@@ -94,7 +95,7 @@ fn attend(view: &dyn View, object: &Value) -> Vec<Action> {
     if waits(object, FOREGROUND) {
         return after_dependents(view, object);
     }
-    collect(view, object)
+    collect(view, object, None)
 }
 
 /// Frees the dependents of an owner, then the owner.
@@ -112,30 +113,33 @@ fn after_dependents(view: &dyn View, owner: &Value) -> Vec<Action> {
     if holding.peek().is_none() {
         return without_finalizer(view, owner, FOREGROUND).into_iter().collect();
     }
-    let going = collect_all(view, holding);
+    let going = collect_all(view, holding, None);
     if going.is_empty() { circle::open(view, owner) } else { going }
 }
 
 /// What becomes of the first of these that are not going already.
-fn collect_all(view: &dyn View, objects: impl Iterator<Item = Object>) -> Vec<Action> {
+fn collect_all(view: &dyn View, objects: impl Iterator<Item = Object>, deleted: Option<&str>) -> Vec<Action> {
     let staying = objects.filter(|object| !meta::is_being_deleted(object)).take(DEPENDENTS);
-    staying.flat_map(|object| collect(view, &object)).collect()
+    staying.flat_map(|object| collect(view, &object, deleted)).collect()
 }
 
-/// What becomes of an object, given its owners.
-fn collect(view: &dyn View, object: &Value) -> Vec<Action> {
+/// What becomes of an object, given its owners. `deleted` is the UID of an owner whose deletion was observed.
+fn collect(view: &dyn View, object: &Value, deleted: Option<&str>) -> Vec<Action> {
     if meta::is_being_deleted(object) || meta::owner_references(object).is_empty() {
         return Vec::new();
     }
-    let owners = Owners::of(view, object);
+    let owners = Owners::of(view, object, deleted);
     if let Some(event) = owners.misplaced(object) {
         return vec![Action::Event(event)];
     }
     if owners.unknown() {
-        return Vec::new();
+        // Drop the reference now: when the last owner is deleted, nothing else can tell that this one is gone too.
+        let is_kept = |reference: &Value| deleted.is_none_or(|uid| reference["uid"] != uid);
+        return keep_owners(view, object, is_kept).into_iter().collect();
     }
     if owners.any_solid() {
-        return keep_owners(view, object, |reference| owners.is_solid(reference)).into_iter().collect();
+        let solid = owners.solid();
+        return keep_owners(view, object, |reference| solid.contains(reference)).into_iter().collect();
     }
     let has_dependents = || view.by_owner(meta::uid(object)).next().is_some();
     let propagation = match owners.any_waiting() && has_dependents() {

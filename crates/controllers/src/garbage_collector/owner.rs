@@ -1,6 +1,8 @@
 //! The owners of an object, as a View knows them. Main type: [`Owners`].
 //! Spec: <https://kubernetes.io/docs/concepts/overview/working-with-objects/owners-dependents/>.
 
+use std::collections::HashSet;
+
 use api::{
     catalog::Catalog,
     kinds::{Kind, read::text},
@@ -30,10 +32,14 @@ enum State {
 pub(super) struct Owners<'a>(Vec<(&'a Value, State)>);
 
 impl<'a> Owners<'a> {
-    pub(super) fn of(view: &dyn View, object: &'a Value) -> Self {
+    pub(super) fn of(view: &dyn View, object: &'a Value, deleted: Option<&str>) -> Self {
         let namespace = meta::namespace(object);
         let references = meta::owner_references(object).iter();
-        Self(references.map(|reference| (reference, state(view, namespace, reference))).collect())
+        let of = |reference: &Value| match state(view, namespace, reference) {
+            State::Unknown if deleted == Some(text(reference, "/uid")) => State::Gone,
+            known => known,
+        };
+        Self(references.map(|reference| (reference, of(reference))).collect())
     }
 
     fn any(&self, wanted: State) -> bool {
@@ -52,8 +58,9 @@ impl<'a> Owners<'a> {
         self.any(State::Unknown)
     }
 
-    pub(super) fn is_solid(&self, reference: &Value) -> bool {
-        self.0.iter().any(|(one, state)| *one == reference && *state == State::Solid)
+    /// The references to owners that exist and are not waiting for their dependents.
+    pub(super) fn solid(&self) -> HashSet<&'a Value> {
+        self.0.iter().filter(|(_, state)| *state == State::Solid).map(|(reference, _)| *reference).collect()
     }
 
     /// Tells of an owner that can never be found.

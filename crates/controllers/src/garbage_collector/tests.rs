@@ -153,3 +153,14 @@ fn many_dependents_take_several_runs() {
     let plan = many.plan(&CONTROLLER, &Key::new("", "uid/u-a"));
     assert_eq!((plan.actions.len(), plan.wake_at), (DEPENDENTS, Some(Timestamp::UNIX_EPOCH)));
 }
+
+#[test]
+fn dependents_are_collected_after_the_kind_of_their_deleted_owner_is_gone() {
+    let thing = |uid: &str| reference("example.com/v1", "Thing", uid, uid, false);
+    let deleted = Key::new("", "uid/one");
+    check(&secret(&[thing("one")]), &deleted, &["delete secrets n/s Background"]);
+    let only = |kept: Value| format!("patch secrets n/s {}", owned(&[kept]));
+    check(&secret(&[thing("one"), thing("two")]), &deleted, &[&only(thing("two"))]);
+    let shared = secret(&[thing("one"), to("a", false)]).with(&CONFIG_MAP, "n", "a", json!({}));
+    check(&shared, &deleted, &[&only(to("a", false))]);
+}
