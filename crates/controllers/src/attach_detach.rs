@@ -115,7 +115,8 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 fn decide(view: &dyn View, name: &str, now: Timestamp) -> Plan {
     let volume = view.get(&PERSISTENT_VOLUME, "", name);
     let users = volume.as_ref().map(|volume| users(view, volume)).unwrap_or_default();
-    let attachments: Vec<Object> = view.by_index(&VOLUME_ATTACHMENT, BY_VOLUME, name).collect();
+    let (attachments, foreign): (Vec<Object>, Vec<Object>) =
+        view.by_index(&VOLUME_ATTACHMENT, BY_VOLUME, name).partition(|one| is_managed(one));
     let mut plan = Plan::default();
     for attachment in &attachments {
         let done = match users.get(text(attachment, "/spec/nodeName")) {
@@ -131,7 +132,8 @@ fn decide(view: &dyn View, name: &str, now: Timestamp) -> Plan {
         if attachments.iter().any(|one| text(one, "/spec/nodeName") == node) {
             continue;
         }
-        if taken && is_exclusive(&volume) {
+        let is_elsewhere = foreign.iter().any(|one| text(one, "/spec/nodeName") != node);
+        if (taken || is_elsewhere) && is_exclusive(&volume) {
             plan.actions.extend(multi_attach(name, pods, node, &users));
             continue;
         }
@@ -174,6 +176,14 @@ fn is_exclusive(volume: &Value) -> bool {
 fn attachment_name(handle: &str, driver: &str, node: &str) -> String {
     let hash = Sha256::digest(format!("{handle}{driver}{node}"));
     format!("csi-{}", hash.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+}
+
+/// Whether an attachment has a name from [`attachment_name`]. Any other belongs to its creator and is left alone.
+fn is_managed(attachment: &Value) -> bool {
+    let hash = meta::name(attachment).strip_prefix("csi-");
+    hash.is_some_and(|hash| {
+        hash.len() == 2 * Sha256::output_size() && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
 }
 
 fn attach(volume: &Value, node: &str) -> Action {
@@ -266,7 +276,7 @@ fn tell(view: &dyn View, name: &str) -> Vec<Action> {
     let Some(node) = view.get(&NODE, "", name) else { return Vec::new() };
     let (mut attached, mut news) = (BTreeMap::new(), Vec::new());
     let before = items(&node, "/status/volumesAttached");
-    for attachment in view.by_index(&VOLUME_ATTACHMENT, BY_NODE, name) {
+    for attachment in view.by_index(&VOLUME_ATTACHMENT, BY_NODE, name).filter(|one| is_managed(one)) {
         let volume = view.get(&PERSISTENT_VOLUME, "", text(&attachment, VOLUME));
         let Some(volume) = volume.filter(|_| !meta::is_being_deleted(&attachment)) else { continue };
         let Some(pods) = users(view, &volume).remove(name).filter(|_| is_true(&attachment, "/status/attached")) else {

@@ -57,7 +57,12 @@ fn a_volume_is_attached_where_a_pod_wants_it() {
     check(once().with(&POD, "n", "p", pod("n1", "Succeeded")), &[]);
     check(once().with(&POD, "n", "p", pod("n1", "Pending")).with(&CSI_DRIVER, "", "d", driver(false)), &[]);
     let there = || {
-        once().with(&VOLUME_ATTACHMENT, "", "a", attachment("n1", true)).with(&NODE, "", "n1", node(true, true, true))
+        once().with(&VOLUME_ATTACHMENT, "", &attachment_name("h", "d", "n1"), attachment("n1", true)).with(
+            &NODE,
+            "",
+            "n1",
+            node(true, true, true),
+        )
     };
     check(there().with(&POD, "n", "p", pod("n1", "Running")), &[]);
     let both =
@@ -68,7 +73,12 @@ fn a_volume_is_attached_where_a_pod_wants_it() {
         "{told:?}"
     );
     let second = format!("create volumeattachments {}", attachment_name("h", "d", "n2"));
-    let many = world(&["ReadWriteMany"]).with(&VOLUME_ATTACHMENT, "", "a", attachment("n1", true));
+    let many = world(&["ReadWriteMany"]).with(
+        &VOLUME_ATTACHMENT,
+        "",
+        &attachment_name("h", "d", "n1"),
+        attachment("n1", true),
+    );
     check(both(many), &[&second]);
 }
 
@@ -79,16 +89,19 @@ fn a_volume_is_detached_once_its_node_is_done() {
         if let Some(since) = since {
             one["metadata"] = json!({ "annotations": { SINCE: since } });
         }
-        let world = world(&["ReadWriteOnce"]).with(&VOLUME_ATTACHMENT, "", "a", one).with(&NODE, "", "n1", node).at(at);
+        let world = world(&["ReadWriteOnce"])
+            .with(&VOLUME_ATTACHMENT, "", &attachment_name("h", "d", "n1"), one)
+            .with(&NODE, "", "n1", node)
+            .at(at);
         let told = told(&world);
         let is_so = told.len() == expect.len() && told.iter().zip(expect).all(|(told, start)| told.starts_with(start));
         assert!(is_so, "{told:?} is not {expect:?}");
     };
-    let gone = ["delete volumeattachments a"];
+    let gone = ["delete volumeattachments csi-"];
     check(node(true, true, false), 0, None, &[]);
     check(node(true, false, true), 0, None, &[]);
     check(node(true, false, false), 0, None, &gone);
-    check(node(false, false, true), 0, None, &["patch volumeattachments a"]);
+    check(node(false, false, true), 0, None, &["patch volumeattachments csi-"]);
     check(node(false, false, true), 359, Some("1970-01-01T00:00:00Z"), &[]);
     check(node(false, false, true), 360, Some("1970-01-01T00:00:00Z"), &gone);
     let mut off = node(false, false, true);
@@ -100,7 +113,7 @@ fn a_volume_is_detached_once_its_node_is_done() {
 fn a_node_is_told_what_it_may_mount() {
     let check = |attached: bool, phase: &str, before: bool, expect: usize| {
         let world = world(&["ReadWriteOnce"])
-            .with(&VOLUME_ATTACHMENT, "", "a", attachment("n1", attached))
+            .with(&VOLUME_ATTACHMENT, "", &attachment_name("h", "d", "n1"), attachment("n1", attached))
             .with(&POD, "n", "p", pod("n1", phase))
             .with(&NODE, "", "n1", node(true, before, true));
         let told = world.told(&CONTROLLER, &Key::new(OF_NODE, "n1"));
@@ -120,4 +133,13 @@ fn a_pod_that_goes_concerns_what_its_silent_node_is_told() {
     assert_eq!(keys(Some(pod("n1", "Running")), None), both);
     assert_eq!(keys(Some(pod("n1", "Running")), Some(pod("n1", "Failed"))), both);
     assert_eq!(keys(Some(pod("n1", "Pending")), Some(pod("n1", "Running"))), []);
+}
+
+#[test]
+fn an_attachment_that_another_client_created_is_left_alone() {
+    let foreign = |world: World| world.with(&VOLUME_ATTACHMENT, "", "va-1", attachment("n1", true));
+    assert!(told(&foreign(World::default())).is_empty());
+    assert!(told(&foreign(world(&["ReadWriteOnce"]))).is_empty());
+    let elsewhere = told(&foreign(world(&["ReadWriteOnce"])).with(&POD, "n", "p", pod("n2", "Pending")));
+    assert!(elsewhere.len() == 1 && elsewhere[0].contains("Multi-Attach error"), "{elsewhere:?}");
 }
