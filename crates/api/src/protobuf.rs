@@ -5,13 +5,15 @@
 //! <https://protobuf.dev/programming-guides/encoding/>.
 //!
 //! Go sends most fields although they are empty and does not tell "empty" from "absent" as JSON does. Empty strings of
-//! optional fields are dropped, but for those in `EMPTY_MEANS_SOMETHING`; zeros are kept, but for those in `ZERO_IS_ABSENT`.
+//! optional fields are dropped, but for those in `EMPTY_MEANS_SOMETHING`; zeros are kept, except those in `ZERO_IS_ABSENT`
+//! and in `zeros`.
 //! Leaves out: reading lists, patches.
 
 mod decode;
 mod encode;
 mod envelope;
 mod wire;
+mod zeros;
 
 use crate::facts::{Field, Shape, Type};
 use serde_json::Value;

@@ -3,6 +3,7 @@
 use super::{
     MAGIC, SCHEMA, is_absent,
     wire::{self, Reader},
+    zeros,
 };
 use crate::{
     facts::{self, Field, Shape, Type},
@@ -148,7 +149,7 @@ fn take(
         }
         shape => {
             let value = single(shape, value, depth)?;
-            if !is_absent(ty, field, &value) {
+            if !is_absent(ty, field, &value) && !zeros::is_omitted(ty, field, &value) {
                 object.insert(field.name.to_owned(), value);
             }
         }

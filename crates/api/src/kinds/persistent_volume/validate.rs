@@ -171,8 +171,10 @@ fn attributes(spec: &Value, errors: &mut Errors) {
 
 /// `(new, old)`: what a volume is stays, and where it can be used.
 pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
-    let (before, after) = (sources(old), sources(new));
-    let mut fixed = after;
+    let (mut before, mut fixed) = (sources(old), sources(new));
+    // `readOnly: false` equals an absent `readOnly`. Which one is stored depends on the client that wrote the volume.
+    let both = [&mut before, &mut fixed].into_iter().filter_map(Value::as_object_mut).flat_map(|all| all.values_mut());
+    both.filter_map(Value::as_object_mut).for_each(|source| source.retain(|_, value| *value != false));
     if before.pointer("/csi").is_some() && before.pointer("/csi/controllerExpandSecretRef").is_none() {
         // It may be told later how to make it larger.
         fixed.get_mut("csi").and_then(Value::as_object_mut).map(|csi| csi.remove("controllerExpandSecretRef"));
