@@ -9,6 +9,15 @@ use serde_json::Value;
 use super::{GROUP, RbacIndex, Rule, index::role_not_found, rule::quoted};
 use crate::{Attributes, Authorizer, User, user::MASTERS};
 
+/// Bytes that the rules of a role may take when they are expanded to one rule per verb, group, resource and name.
+const EXPANDED_BYTES_MAX: usize = 32 << 20;
+
+/// Bytes of an expanded rule besides its names.
+const ATOM_BYTES: usize = 320;
+
+/// Names that may be compared between the expanded rules and the rules that the user holds.
+const COMPARISONS_MAX: usize = 200_000_000;
+
 /// Why a role or binding may not be written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EscalationError {
@@ -92,6 +101,14 @@ fn everything() -> [Rule; 2] {
 
 fn confirm(index: &RbacIndex, user: &User, namespace: &str, wanted: &[Rule]) -> Result<(), EscalationError> {
     let (held, errors) = index.rules_for(user, namespace);
+    let held_names: usize = held.iter().map(|rule| lists(rule).map(<[String]>::len).iter().sum::<usize>()).sum();
+    let (atoms, bytes) = expansion(wanted);
+    if bytes > EXPANDED_BYTES_MAX || atoms.saturating_mul(held_names) > COMPARISONS_MAX {
+        return Err(EscalationError::Forbidden(format!(
+            "the role grants {atoms} combinations of verb, group, resource and name, too many to check for privilege \
+             escalation; split the role, or use an account with the escalate and bind permissions"
+        )));
+    }
     let uncovered = |atom: &Rule| !held.iter().any(|rule| rule.covers(atom));
     let missing: Vec<Rule> = wanted.iter().flat_map(Rule::atoms).filter(uncovered).collect();
     if missing.is_empty() {
@@ -110,9 +127,26 @@ fn confirm(index: &RbacIndex, user: &User, namespace: &str, wanted: &[Rule]) -> 
     )))
 }
 
+fn lists(rule: &Rule) -> [&[String]; 5] {
+    [&rule.verbs, &rule.api_groups, &rule.resources, &rule.resource_names, &rule.non_resource_urls]
+}
+
+/// Upper bounds of the number of [`Rule::atoms`] and of their bytes, computed without expanding the rules.
+fn expansion(rules: &[Rule]) -> (usize, usize) {
+    rules.iter().fold((0, 0), |(atoms, bytes): (usize, usize), rule| {
+        let [verbs, groups, resources, names, urls] = lists(rule).map(<[String]>::len);
+        let count =
+            groups.saturating_mul(resources).saturating_mul(names.max(1)).saturating_add(urls).saturating_mul(verbs);
+        let longest = lists(rule).map(|list| list.iter().map(String::len).max().unwrap_or(0));
+        let size = ATOM_BYTES + longest.iter().sum::<usize>();
+        (atoms.saturating_add(count), bytes.saturating_add(count.saturating_mul(size)))
+    })
+}
+
 /// Rules on the same thing as one, with all their verbs.
 fn merged(atoms: Vec<Rule>) -> Vec<Rule> {
-    let mut by_thing: BTreeMap<Rule, Vec<String>> = BTreeMap::new();
+    // Each verb with the position of its first occurrence, which is the order in the message.
+    let mut by_thing: BTreeMap<Rule, BTreeMap<String, usize>> = BTreeMap::new();
     let mut rest = Vec::new();
     for atom in atoms {
         if atom.resources.is_empty() {
@@ -122,11 +156,13 @@ fn merged(atoms: Vec<Rule>) -> Vec<Rule> {
         let verbs = atom.verbs.clone();
         let known = by_thing.entry(Rule { verbs: Vec::new(), ..atom }).or_default();
         for verb in verbs {
-            if !known.contains(&verb) {
-                known.push(verb);
-            }
+            let position = known.len();
+            known.entry(verb).or_insert(position);
         }
     }
-    rest.extend(by_thing.into_iter().map(|(thing, verbs)| Rule { verbs, ..thing }));
+    rest.extend(by_thing.into_iter().map(|(thing, verbs)| {
+        let ordered: BTreeMap<usize, String> = verbs.into_iter().map(|(verb, position)| (position, verb)).collect();
+        Rule { verbs: ordered.into_values().collect(), ..thing }
+    }));
     rest
 }

@@ -149,11 +149,12 @@ fn has(list: &[String], wanted: &str) -> bool {
 }
 
 fn resource_matches(rule: &str, resource: &str, subresource: &str) -> bool {
-    if rule == ALL {
+    // An access review may put `pods/log` into `resource`. Upstream compares the joined names, so that matches too.
+    if rule == ALL || (subresource.is_empty() && rule == resource) {
         return true;
     }
     match rule.split_once('/') {
-        None => subresource.is_empty() && rule == resource,
+        None => false,
         Some((ALL, part)) => !subresource.is_empty() && part == subresource,
         Some((whole, part)) => whole == resource && part == subresource,
     }

@@ -145,3 +145,22 @@ fn a_decision_looks_only_at_bindings_of_the_user() {
         ]
     );
 }
+
+#[test]
+fn a_review_may_name_the_subresource_as_part_of_the_resource() {
+    let ann = User::new("ann", &[]);
+    let may = |group, resource| {
+        reader().authorize(&crate::Attributes::resource(&ann, "get", group, resource, "a", "")).is_allowed()
+    };
+    assert!(may("", "pods/log"));
+    assert!(!may("", "pods/exec") && !may("apps", "deployments/scale"));
+}
+
+#[test]
+fn a_role_is_not_expanded_beyond_a_limit() {
+    let names: Vec<String> = (0..1_000).map(|index| format!("n{index}")).collect();
+    let rule = json!({ "verbs": names, "apiGroups": names, "resources": names, "resourceNames": names });
+    let (index, large) = (reader(), role("Role", "a", "large", json!([rule])));
+    let error = escalation::check_role(&index, &index, &User::new("ann", &[]), &large, None).unwrap_err();
+    assert!(error.to_string().starts_with("the role grants 1000000000000 combinations"), "{error}");
+}
