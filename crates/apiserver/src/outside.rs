@@ -9,7 +9,7 @@ use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
+use rustls::{ClientConfig, pki_types::ServerName};
 use serde_json::Value;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
@@ -20,6 +20,10 @@ use crate::{
     state::ServerState,
     streams::{Duplex, service},
 };
+
+mod verifier;
+
+use verifier::BundleVerifier;
 
 /// Bytes of an answer: some objects' worth.
 const ANSWER_BYTES: usize = 8 << 20;
@@ -161,17 +165,15 @@ impl Trust<'_> {
         let config = match self.anybody {
             true => unverified::builder(),
             false => {
-                let mut roots = RootCertStore::empty();
-                match self.authority.is_empty() {
-                    true => _ = roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
-                    false => {
-                        let pem = String::from_utf8_lossy(self.authority);
-                        _ = roots.add_parsable_certificates(certificates(&pem));
-                    }
-                }
+                let bundle = match self.authority.is_empty() {
+                    true => rustls_native_certs::load_native_certs().certs,
+                    false => certificates(&String::from_utf8_lossy(self.authority)),
+                };
                 let provider = Arc::new(rustls::crypto::ring::default_provider());
+                let verifier = BundleVerifier { bundle, algorithms: provider.signature_verification_algorithms };
                 let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-                config.map_err(|error| error.to_string())?.with_root_certificates(roots)
+                let config = config.map_err(|error| error.to_string())?;
+                config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
             }
         };
         let config = match self.identity {
