@@ -18,6 +18,9 @@ use crate::{
 mod client_side;
 mod merge;
 
+/// Conflicts that the error lists.
+const CONFLICTS_SHOWN: usize = 1_000;
+
 /// The object that applying makes of `live` (`None`: it is created), `managedFields` included.
 /// `force` takes fields that others own; without it they are conflicts. Applying the same again changes nothing.
 ///
@@ -35,7 +38,11 @@ pub fn apply(
     if !meta::managed_fields(config).is_empty() {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
-    merge::check_unique(config, node, "").map_err(Status::bad_request)?;
+    if let Some(at) = merge::find_duplicate(config, node) {
+        return Err(Status::bad_request(format!(
+            "failed to create typed patch object: {at}: duplicate entries for key"
+        )));
+    }
     let entries = live.and_then(managed::decode).unwrap_or_default();
     let before = live.map(managed::without_entries).unwrap_or_else(|| json!({}));
     let (mine, others): (Vec<Entry>, Vec<Entry>) =
@@ -53,7 +60,8 @@ pub fn apply(
 
 /// Removes what was stated last time, is not stated now, and nobody else owns.
 fn prune(merged: &Value, last: &Set, stated: &Set, others: &[Entry], node: Node) -> Value {
-    let mut owned = others.iter().fold(stated.clone(), |all, entry| all.union(&entry.fields));
+    let mut owned = stated.clone();
+    others.iter().for_each(|entry| owned.extend(&entry.fields));
     owned.insert(&["f:metadata"]);
     let gone = named(last, node).difference(&named(&owned, node));
     walk::remove(merged, &gone, node).unwrap_or_else(|| json!({}))
@@ -143,17 +151,22 @@ fn refusal(conflicts: &[(&Entry, Set)]) -> Status {
     let mut causes = Vec::new();
     let mut lines = Vec::new();
     for (entry, shared) in conflicts {
+        if causes.len() == CONFLICTS_SHOWN {
+            lines.push("(further conflicts are not shown)".to_owned());
+            break;
+        }
         let who = describe(entry);
         lines.push(format!("conflicts with {who}:"));
-        for path in shared.paths() {
+        for path in shared.first_paths(CONFLICTS_SHOWN - causes.len()) {
             lines.push(format!("- {path}"));
             let message = format!("conflict with {who}");
             causes.push(Cause { reason: "FieldManagerConflict".to_owned(), message, field: path });
         }
     }
+    let count: usize = conflicts.iter().map(|(_, shared)| shared.len()).sum();
     let message = match causes.as_slice() {
         [one] => format!("Apply failed with 1 conflict: {}: {}", one.message, one.field),
-        many => format!("Apply failed with {} conflicts: {}", many.len(), lines.join("\n")),
+        _ => format!("Apply failed with {count} conflicts: {}", lines.join("\n")),
     };
     Status::apply_conflict(causes, message)
 }
@@ -163,10 +176,11 @@ fn describe(entry: &Entry) -> String {
     if !entry.subresource.is_empty() {
         who = format!("{who} with subresource {:?}", entry.subresource);
     }
+    let version = crate::bounds::shown(&entry.api_version);
     match (entry.operation, entry.time.as_str()) {
         (Operation::Apply, _) => who,
-        (Operation::Update, "") => format!("{who} using {}", entry.api_version),
-        (Operation::Update, time) => format!("{who} using {} at {time}", entry.api_version),
+        (Operation::Update, "") => format!("{who} using {version}"),
+        (Operation::Update, time) => format!("{who} using {version} at {time}"),
     }
 }
 

@@ -4,12 +4,18 @@
 //! [API conventions](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md#response-status-kind).
 //! Leaves out: the Status around them ([`crate::status`]); where the rules come from.
 
-use std::fmt;
+use std::{collections::HashSet, fmt};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::gotext;
+
+/// Errors that are kept of one object.
+const ERRORS_MAX: usize = 1_000;
+
+/// Approximate bytes after which no more errors are kept. Each error may quote a large part of the object.
+const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// One entry of `details.causes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,9 +88,9 @@ pub struct Error {
     pub detail: String,
 }
 
-/// Field errors, in the order found.
+/// Field errors in the order found, and their approximate size in bytes. See [`Errors::is_full`] for the limit.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Errors(pub Vec<Error>);
+pub struct Errors(pub Vec<Error>, usize);
 
 impl<'a> Path<'a> {
     /// The path of a top-level field.
@@ -205,7 +211,7 @@ impl Errors {
     /// No errors.
     #[must_use]
     pub const fn new() -> Self {
-        Self(Vec::new())
+        Self(Vec::new(), 0)
     }
 
     /// Whether all is well.
@@ -214,9 +220,20 @@ impl Errors {
         self.0.is_empty()
     }
 
-    /// Adds one error.
+    /// Whether further errors are dropped. A loop that builds a large message for each error should stop then.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.0.len() >= ERRORS_MAX || self.1 >= ERROR_BYTES_MAX
+    }
+
+    /// Adds one error, unless the list is full.
     pub fn push(&mut self, kind: Kind, path: &Path<'_>, value: Option<Value>, detail: impl Into<String>) {
-        self.0.push(Error { kind, field: path.to_string(), value, detail: detail.into() });
+        if self.is_full() {
+            return;
+        }
+        let (field, detail) = (path.to_string(), detail.into());
+        self.1 += field.len() + detail.len() + value.as_ref().map_or(0, |value| value.to_string().len());
+        self.0.push(Error { kind, field, value, detail });
     }
 
     /// The value is missing.
@@ -226,7 +243,9 @@ impl Errors {
 
     /// The value is malformed.
     pub fn invalid(&mut self, path: &Path<'_>, value: impl Into<Value>, detail: impl Into<String>) {
-        self.push(Kind::Invalid, path, Some(value.into()), detail);
+        if !self.is_full() {
+            self.push(Kind::Invalid, path, Some(value.into()), detail);
+        }
     }
 
     /// The value has the wrong JSON type.
@@ -293,17 +312,14 @@ impl Errors {
 impl fmt::Display for Errors {
     /// One error as it is; several between brackets, each once.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut messages: Vec<String> = Vec::with_capacity(self.0.len());
-        for error in &self.0 {
-            let message = error.to_string();
-            if !messages.contains(&message) {
-                messages.push(message);
-            }
-        }
+        let mut seen = HashSet::new();
+        let messages: Vec<String> =
+            self.0.iter().map(Error::to_string).filter(|one| seen.insert(one.clone())).collect();
         match messages.as_slice() {
-            [one] => f.write_str(one),
-            many => write!(f, "[{}]", many.join(", ")),
+            [one] => f.write_str(one)?,
+            many => write!(f, "[{}]", many.join(", "))?,
         }
+        if self.is_full() { f.write_str(" (further errors are not shown)") } else { Ok(()) }
     }
 }
 

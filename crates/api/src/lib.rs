@@ -3,6 +3,7 @@
 
 pub mod address;
 pub mod apply;
+pub mod bounds;
 pub mod catalog;
 pub mod condition;
 pub mod cron;

@@ -4,7 +4,7 @@
 //! [`Set`]. Spec: <https://kubernetes.io/docs/reference/using-api/server-side-apply/#managed-fields>.
 //! Leaves out: apply itself ([`crate::apply`]); conversion of sets between versions of a kind.
 
-use std::{cmp::Ordering, sync::LazyLock};
+use std::{cmp::Ordering, collections::BTreeMap, sync::LazyLock};
 
 use serde_json::{Map, Value, json};
 
@@ -238,22 +238,21 @@ pub(crate) fn cap(entries: Vec<Entry>) -> Vec<Entry> {
         entries.into_iter().partition(|entry| entry.operation == Operation::Update);
     updates.sort_by(|a, b| (&a.time, &a.manager).cmp(&(&b.time, &b.manager)));
     let mut surplus = updates.len().saturating_sub(UPDATE_MANAGERS_MAX);
-    let mut buckets: Vec<Entry> = Vec::new();
+    let mut buckets: BTreeMap<String, Entry> = BTreeMap::new();
     for entry in updates {
-        let bucket = buckets.iter_mut().find(|bucket| bucket.api_version == entry.api_version);
-        match bucket {
+        match buckets.get_mut(&entry.api_version) {
             Some(bucket) if surplus > 0 => {
-                bucket.fields = bucket.fields.union(&entry.fields);
+                bucket.fields.extend(&entry.fields);
                 ANCIENT.clone_into(&mut bucket.manager);
                 bucket.subresource.clear();
                 bucket.time = entry.time;
                 surplus -= 1;
             }
-            None if surplus > 0 => buckets.push(entry),
+            None if surplus > 0 => _ = buckets.insert(entry.api_version.clone(), entry),
             _ => kept.push(entry),
         }
     }
-    kept.extend(buckets);
+    kept.extend(buckets.into_values());
     kept
 }
 

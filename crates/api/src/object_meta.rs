@@ -135,6 +135,9 @@ fn check_owners(object: &Value, errors: &mut Errors) {
     let (owners, path) = (meta::owner_references(object), METADATA.child("ownerReferences"));
     let mut controller: Option<String> = None;
     for owner in owners {
+        if errors.is_full() {
+            return;
+        }
         let field = |name: &str| owner.get(name).and_then(Value::as_str).unwrap_or_default();
         let (api_version, kind) = (field("apiVersion"), field("kind"));
         if api_version.is_empty() || api_version.ends_with('/') || api_version.matches('/').count() > 1 {

@@ -8,10 +8,11 @@
 
 mod quirk;
 
-use json_patch::PatchOperation;
+use json_patch::{PatchOperation, jsonptr::Pointer};
 use serde_json::Value;
 
 use crate::{
+    bounds::{self, Budget, DEPTH_MAX, OverBudget, depth},
     facts::Type,
     status::{Details, Status},
     strict,
@@ -25,13 +26,13 @@ pub const OPERATIONS_MAX: usize = 10_000;
 /// Bytes that `copy` operations may add in all, since each can double an object; upstream's bound.
 const COPIED_MAX: usize = 3 << 20;
 
-/// Deepest result; what the parser of stored objects accepts.
-const DEPTH_MAX: usize = 128;
+/// List items that can be shifted in memory for the cost of one step.
+const SHIFTS_PER_STEP: usize = 16;
 
 /// Applies a JSON Patch, whole or not at all.
 ///
 /// # Errors
-/// 400 malformed, 413 too many operations, 422 an operation or test failed.
+/// 400 malformed, 413 too many operations or steps, 422 an operation or test failed.
 pub fn json(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
     let patch: Value = serde_json::from_slice(patch).map_err(|error| Status::bad_request(error.to_string()))?;
     let count = patch.as_array().map_or(0, Vec::len);
@@ -43,11 +44,12 @@ pub fn json(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
     let patch: json_patch::Patch =
         serde_json::from_value(patch).map_err(|error| Status::bad_request(error.to_string()))?;
     let mut result = object.clone();
-    let mut copied = 0;
+    let (mut copied, mut budget) = (0, Budget::new());
     for operation in patch.0 {
-        check_growth(&result, &operation, &mut copied)?;
         if !quirk::tests_absence(&result, &operation) {
             let operation = quirk::of_absent(&result, quirk::from_the_start(&result, operation));
+            budget.charge(cost(&result, &operation)).map_err(too_costly)?;
+            check_growth(&result, &operation, &mut copied)?;
             json_patch::patch_unsafe(&mut result, &[operation]).map_err(|_| unprocessable())?;
         }
     }
@@ -105,6 +107,7 @@ fn refusal(error: &StrategicError) -> Status {
     match error {
         StrategicError::Directive(_) => Status::bad_request(error.to_string()),
         StrategicError::ListOfLists => unprocessable(),
+        StrategicError::TooCostly(error) => too_costly(*error),
         StrategicError::Other(_) => Status::failure(500, "", error.to_string(), None),
     }
 }
@@ -121,23 +124,48 @@ fn check_growth(object: &Value, operation: &PatchOperation, copied: &mut usize) 
     let added = match operation {
         PatchOperation::Add(add) => depth(&add.value),
         PatchOperation::Replace(replace) => depth(&replace.value),
-        PatchOperation::Move(from) => object.pointer(from.from.as_str()).map_or(0, depth),
+        PatchOperation::Move(moved) if moved.path.count() <= moved.from.count() => return Ok(()),
+        PatchOperation::Move(moved) => object.pointer(moved.from.as_str()).map_or(0, depth),
         PatchOperation::Copy(from) => {
             let source = object.pointer(from.from.as_str()).unwrap_or(&Value::Null);
             *copied += source.to_string().len();
             depth(source)
         }
-        PatchOperation::Remove(_) | PatchOperation::Test(_) => 0,
+        PatchOperation::Remove(_) | PatchOperation::Test(_) => return Ok(()),
     };
-    if *copied > COPIED_MAX || steps + added > DEPTH_MAX { Err(unprocessable()) } else { Ok(()) }
+    let why = if *copied > COPIED_MAX {
+        format!("the copy operations of a JSON patch may add at most {COPIED_MAX} bytes")
+    } else if steps + added > DEPTH_MAX {
+        format!("the patch would nest the object more than {DEPTH_MAX} levels deep")
+    } else {
+        return Ok(());
+    };
+    Err(Status::failure(422, "Invalid", why, Some(Details::default())))
 }
 
-fn depth(value: &Value) -> usize {
-    match value {
-        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
-        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
-        _ => 0,
+/// Steps of an operation that do not follow from its own size: shifting list items, and measuring a value that moves
+/// deeper. `copy` has a limit of its own.
+fn cost(object: &Value, operation: &PatchOperation) -> usize {
+    let shift = |path: &Pointer| shifted_items(object, path).unwrap_or(0) / SHIFTS_PER_STEP;
+    match operation {
+        PatchOperation::Add(_) | PatchOperation::Remove(_) | PatchOperation::Copy(_) => shift(operation.path()),
+        PatchOperation::Move(moved) => {
+            let deeper = object.pointer(moved.from.as_str()).filter(|_| moved.path.count() > moved.from.count());
+            shift(&moved.from) + shift(&moved.path) + 2 * deeper.map_or(0, bounds::steps)
+        }
+        PatchOperation::Replace(_) | PatchOperation::Test(_) => 0,
     }
+}
+
+/// Items from the one at `path` to the end of its list; `None` if `path` is not a list index.
+fn shifted_items(object: &Value, path: &Pointer) -> Option<usize> {
+    let (parent, index) = path.split_back()?;
+    let index: usize = index.encoded().parse().ok()?;
+    object.pointer(parent.as_str())?.as_array()?.len().checked_sub(index)
+}
+
+fn too_costly(error: OverBudget) -> Status {
+    Status::failure(413, "RequestEntityTooLarge", format!("Request entity too large: {error}"), None)
 }
 
 #[cfg(test)]

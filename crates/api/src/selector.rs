@@ -54,7 +54,7 @@ pub struct Requirement {
     pub key: String,
     /// How it relates to the values.
     pub operator: Operator,
-    /// As many as the operator wants.
+    /// As many as the operator wants. Sorted, because matching uses a binary search.
     pub values: Vec<String>,
 }
 
@@ -70,7 +70,7 @@ impl Requirement {
     ///
     /// # Errors
     /// A malformed key or value, or a wrong number of values.
-    pub fn new(key: &str, operator: Operator, values: Vec<String>) -> Result<Self, SelectorError> {
+    pub fn new(key: &str, operator: Operator, mut values: Vec<String>) -> Result<Self, SelectorError> {
         let (mut errors, path) = (Errors::new(), Path::new("values"));
         let messages = names::qualified_name(key);
         if !messages.is_empty() {
@@ -90,6 +90,7 @@ impl Requirement {
             }
         }
         if errors.is_empty() {
+            values.sort_unstable();
             Ok(Self { key: key.to_owned(), operator, values })
         } else {
             Err(SelectorError(errors.to_string()))
@@ -118,7 +119,7 @@ impl Requirement {
     }
 
     fn lists(&self, value: &str) -> bool {
-        self.values.iter().any(|one| one == value)
+        self.values.binary_search_by(|one| one.as_str().cmp(value)).is_ok()
     }
 
     fn compare(&self, value: &str, holds: fn(i64, i64) -> bool) -> bool {
@@ -294,9 +295,7 @@ pub fn validate_label(requirement: &Value, path: &Path<'_>, errors: &mut Errors)
 
 impl fmt::Display for Requirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut values = self.values.clone();
-        values.sort_unstable();
-        let (key, values) = (&self.key, values.join(","));
+        let (key, values) = (&self.key, self.values.join(","));
         match self.operator {
             Operator::In => write!(f, "{key} in ({values})"),
             Operator::NotIn => write!(f, "{key} notin ({values})"),

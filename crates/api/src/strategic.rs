@@ -4,11 +4,23 @@
 //! [contributors' description](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-api-machinery/strategic-merge-patch.md).
 //! Leaves out: making patches (clients do), custom resources (upstream refuses them with 415).
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::{Map, Value};
 
-use crate::{facts::Type, schema::Node};
+use crate::{
+    bounds::{self, Budget, OverBudget},
+    facts::Type,
+    schema::Node,
+};
 
 type Object = Map<String, Value>;
+
+/// The index of the first list item with each identity.
+type Positions = HashMap<Value, usize>;
+
+/// Merging into a value costs about this many passes over it.
+const MERGE_PASSES: usize = 8;
 
 const PATCH: &str = "$patch";
 const RETAIN_KEYS: &str = "$retainKeys";
@@ -24,6 +36,9 @@ pub enum StrategicError {
     /// A merged list holds a list: 422.
     #[error("lists of lists are not supported")]
     ListOfLists,
+    /// The patch merges into the same large items too often: 413.
+    #[error(transparent)]
+    TooCostly(#[from] OverBudget),
     /// Upstream answers 500 with this text.
     #[error("{0}")]
     Other(String),
@@ -38,10 +53,15 @@ const BAD_ORDER: StrategicError = StrategicError::Directive("invalid patch forma
 /// # Errors
 /// Malformed directives, and list items without their merge key.
 pub fn merge(original: Object, patch: Object, ty: &'static Type) -> Result<Object, StrategicError> {
-    merge_object(original, patch, Node::root(ty))
+    merge_object(original, patch, Node::root(ty), &mut Budget::new())
 }
 
-fn merge_object(mut original: Object, mut patch: Object, node: Node) -> Result<Object, StrategicError> {
+fn merge_object(
+    mut original: Object,
+    mut patch: Object,
+    node: Node,
+    budget: &mut Budget,
+) -> Result<Object, StrategicError> {
     if let Some(directive) = patch.remove(PATCH) {
         return match directive.as_str() {
             Some("replace") => Ok(patch),
@@ -53,13 +73,13 @@ fn merge_object(mut original: Object, mut patch: Object, node: Node) -> Result<O
     let orders: Vec<String> = patch.keys().filter(|key| key.starts_with(SET_ORDER)).cloned().collect();
     for key in orders {
         let order = patch.remove(&key).unwrap_or_default();
-        merge_ordered(&mut original, &mut patch, directed(&key, SET_ORDER, BAD_ORDER)?, order, node)?;
+        merge_ordered(&mut original, &mut patch, directed(&key, SET_ORDER, BAD_ORDER)?, order, node, budget)?;
     }
     for (key, value) in patch {
         if key.starts_with(DELETE_FROM) {
             delete_from(&mut original, directed(&key, DELETE_FROM, BAD_DELETE)?, &value)?;
         } else {
-            merge_field(&mut original, key, value, node)?;
+            merge_field(&mut original, key, value, node, budget)?;
         }
     }
     Ok(original)
@@ -75,16 +95,22 @@ fn unknown_directive(directive: &Value, map: &Object) -> StrategicError {
     StrategicError::Other(format!("unknown patch type: {directive} in map: {}", print(map)))
 }
 
-fn merge_field(original: &mut Object, key: String, patch: Value, node: Node) -> Result<(), StrategicError> {
+fn merge_field(
+    original: &mut Object,
+    key: String,
+    patch: Value,
+    node: Node,
+    budget: &mut Budget,
+) -> Result<(), StrategicError> {
     let child = node.child(&key);
     let merged = match (original.remove(&key), patch) {
         (_, Value::Null) => return Ok(()),
         (Some(Value::Object(old)), Value::Object(new)) => match child.patch.strategy {
             Some("replace") => Some(Value::Object(new)),
-            _ => Some(Value::Object(merge_object(old, new, child)?)),
+            _ => Some(Value::Object(merge_object(old, new, child, budget)?)),
         },
         (Some(Value::Array(old)), Value::Array(new)) if child.patch.merges() => {
-            Some(Value::Array(merge_list(old, new, child)?))
+            Some(Value::Array(merge_list(old, new, child, budget)?))
         }
         (Some(Value::Array(_)), Value::Array(new)) => Some(Value::Array(new)),
         (_, new) => cleaned(new),
@@ -99,7 +125,8 @@ fn merge_field(original: &mut Object, key: String, patch: Value, node: Node) -> 
 fn retain_keys(original: &mut Object, patch: &mut Object) -> Result<(), StrategicError> {
     let Some(keys) = patch.remove(RETAIN_KEYS) else { return Ok(()) };
     let Value::Array(keys) = keys else { return Err(BAD_RETAIN) };
-    let kept = |key: &str| keys.iter().any(|one| one == key);
+    let keys: HashSet<&str> = keys.iter().filter_map(Value::as_str).collect();
+    let kept = |key: &str| keys.contains(key);
     let directive = |key: &str| key.starts_with(DELETE_FROM) || key.starts_with(SET_ORDER);
     if patch.iter().any(|(key, value)| !value.is_null() && !directive(key) && !kept(key)) {
         return Err(BAD_RETAIN);
@@ -111,7 +138,10 @@ fn retain_keys(original: &mut Object, patch: &mut Object) -> Result<(), Strategi
 fn delete_from(original: &mut Object, field: &str, gone: &Value) -> Result<(), StrategicError> {
     match (original.get_mut(field), gone) {
         (None, _) | (_, Value::Null) => {}
-        (Some(Value::Array(items)), Value::Array(gone)) => items.retain(|item| !gone.contains(item)),
+        (Some(Value::Array(items)), Value::Array(gone)) => {
+            let gone: HashSet<&Value> = gone.iter().collect();
+            items.retain(|item| !gone.contains(item));
+        }
         (Some(_), _) => return Err(BAD_DELETE),
     }
     Ok(())
@@ -124,6 +154,7 @@ fn merge_ordered(
     field: &str,
     order: Value,
     node: Node,
+    budget: &mut Budget,
 ) -> Result<(), StrategicError> {
     let Value::Array(order) = order else { return Err(BAD_ORDER) };
     let child = node.child(field);
@@ -132,15 +163,15 @@ fn merge_ordered(
     if let Some(new) = &new {
         check_order(new, &order, key)?;
     }
-    let live = old.clone().unwrap_or_default();
+    let live = positions(old.as_deref().unwrap_or_default(), key);
     let merged = match (old, new) {
         (None, None) => return Ok(()),
         (Some(old), None) => old,
         (None, Some(new)) => new.into_iter().filter_map(cleaned).collect(),
-        (Some(old), Some(new)) if child.patch.merges() => merge_list(old, new, child)?,
+        (Some(old), Some(new)) if child.patch.merges() => merge_list(old, new, child, budget)?,
         (Some(_), Some(new)) => new,
     };
-    original.insert(field.to_owned(), Value::Array(arrange(merged, &order, &live, key)?));
+    original.insert(field.to_owned(), Value::Array(arrange(merged, &positions(&order, key), &live, key)?));
     Ok(())
 }
 
@@ -166,7 +197,12 @@ fn check_order(patch: &[Value], order: &[Value], key: Option<&str>) -> Result<()
     Ok(())
 }
 
-fn merge_list(original: Vec<Value>, patch: Vec<Value>, node: Node) -> Result<Vec<Value>, StrategicError> {
+fn merge_list(
+    original: Vec<Value>,
+    patch: Vec<Value>,
+    node: Node,
+    budget: &mut Budget,
+) -> Result<Vec<Value>, StrategicError> {
     if original.iter().chain(&patch).any(Value::is_array) {
         return Err(StrategicError::ListOfLists);
     }
@@ -182,34 +218,51 @@ fn merge_list(original: Vec<Value>, patch: Vec<Value>, node: Node) -> Result<Vec
         let name = node.item().ty().map_or("", |ty| ty.name);
         return Err(StrategicError::Other(format!("cannot merge lists without merge key for {name}")));
     };
-    merge_keyed(original, patch, key, node.item())
+    merge_keyed(original, patch, key, node.item(), budget)
 }
 
 fn merge_scalars(original: Vec<Value>, patch: Vec<Value>) -> Vec<Value> {
-    let mut merged: Vec<Value> = Vec::with_capacity(original.len() + patch.len());
-    for item in original.iter().chain(&patch) {
-        if !merged.contains(item) {
-            merged.push(item.clone());
-        }
-    }
-    arrange(merged, &patch, &original, None).unwrap_or_default()
+    let mut seen = HashSet::new();
+    let merged = original.iter().chain(&patch).filter(|item| seen.insert(*item)).cloned().collect();
+    arrange(merged, &positions(&patch, None), &positions(&original, None), None).unwrap_or_default()
 }
 
-fn merge_keyed(original: Vec<Value>, patch: Vec<Value>, key: &str, item: Node) -> Result<Vec<Value>, StrategicError> {
+fn merge_keyed(
+    original: Vec<Value>,
+    patch: Vec<Value>,
+    key: &str,
+    item: Node,
+    budget: &mut Budget,
+) -> Result<Vec<Value>, StrategicError> {
     let (mut merged, patch) = apply_directives(original, patch, key)?;
-    let live = merged.clone();
-    for change in &patch {
-        let id = identity(change, Some(key))?;
-        let found = merged.iter().position(|one| one.get(key) == Some(id));
+    let (live, order) = (positions(&merged, Some(key)), positions(&patch, Some(key)));
+    let mut changed = Positions::new();
+    for change in patch {
+        let id = identity(&change, Some(key))?.clone();
+        // Only a patch that names an item more than once can do more than one pass over the list.
+        if let Some(at) = changed.get(&id) {
+            budget.charge(MERGE_PASSES * bounds::steps(&merged[*at]))?;
+        }
+        let found = changed.get(&id).or_else(|| live.get(&id)).copied();
         match (found, change) {
             (Some(at), Value::Object(change)) => {
-                let old = merged[at].as_object().cloned().unwrap_or_default();
-                merged[at] = Value::Object(merge_object(old, change.clone(), item)?);
+                let old = merged[at].as_object_mut().map(std::mem::take).unwrap_or_default();
+                merged[at] = Value::Object(merge_object(old, change, item, budget)?);
+                changed.insert(id, at);
             }
-            _ => merged.extend(cleaned(change.clone())),
+            (_, change) => {
+                let Some(added) = cleaned(change) else { continue };
+                changed.insert(id, merged.len());
+                merged.push(added);
+            }
         }
     }
-    arrange(merged, &patch, &live, Some(key))
+    arrange(merged, &order, &live, Some(key))
+}
+
+fn positions(items: &[Value], key: Option<&str>) -> Positions {
+    // Reversed, so that the first of two equal identities wins.
+    items.iter().enumerate().rev().filter_map(|(at, item)| Some((identity(item, key).ok()?.clone(), at))).collect()
 }
 
 /// Carries out `$patch: delete` and `$patch: replace` items; returns what is left of the list and of the patch.
@@ -219,16 +272,14 @@ fn apply_directives(
     key: &str,
 ) -> Result<(Vec<Value>, Vec<Value>), StrategicError> {
     let (mut rest, mut replace) = (Vec::with_capacity(patch.len()), false);
+    let mut deleted = HashSet::new();
     for item in patch {
         let Some(directive) = item.get(PATCH) else {
             rest.push(item);
             continue;
         };
         match directive.as_str() {
-            Some("delete") => {
-                let id = identity(&item, Some(key))?;
-                original.retain(|one| one.get(key) != Some(id));
-            }
+            Some("delete") => _ = deleted.insert(identity(&item, Some(key))?.clone()),
             Some("replace") => replace = true,
             Some("merge") => {
                 return Err(StrategicError::Other("merging lists cannot yet be specified in the patch".to_owned()));
@@ -236,22 +287,22 @@ fn apply_directives(
             _ => return Err(unknown_directive(directive, &item.as_object().cloned().unwrap_or_default())),
         }
     }
+    original.retain(|one| one.get(key).is_none_or(|id| !deleted.contains(id)));
     Ok(if replace { (rest, Vec::new()) } else { (original, rest) })
 }
 
 /// Items that the order names stand in that order; the others keep their places among the live ones.
 fn arrange(
     items: Vec<Value>,
-    order: &[Value],
-    live: &[Value],
+    order: &Positions,
+    live: &Positions,
     key: Option<&str>,
 ) -> Result<Vec<Value>, StrategicError> {
-    let place = |list: &[Value], id: &Value| list.iter().position(|one| identity(one, key).ok() == Some(id));
     let (mut named, mut others) = (Vec::new(), Vec::new());
     for item in items {
         let id = identity(&item, key)?;
-        let at_live = place(live, id);
-        match place(order, id) {
+        let at_live = live.get(id).copied();
+        match order.get(id).copied() {
             Some(at) => named.push((at, at_live, item)),
             None => others.push((at_live, item)),
         }
@@ -274,6 +325,7 @@ fn arrange(
 
 /// What tells an item from its neighbours: itself, or its merge key.
 fn identity<'a>(item: &'a Value, key: Option<&str>) -> Result<&'a Value, StrategicError> {
+    bounds::count_read();
     let Some(key) = key else { return Ok(item) };
     let Some(map) = item.as_object() else { return Ok(item) };
     map.get(key)

@@ -113,7 +113,8 @@ pub(crate) fn conform_within(
     ty: Option<&'static Type>,
     path: &[String],
 ) -> Result<Vec<String>, DecodeError> {
-    let mut walk = Walk { path: path.to_vec(), owner: String::new(), complaints: Vec::new() };
+    let path = path.iter().map(|step| crate::bounds::shown(step).into_owned()).collect();
+    let mut walk = Walk { path, owner: String::new(), complaints: Vec::new() };
     if let (Some(ty), Value::Object(map)) = (ty, value) {
         walk.object(map, ty)?;
     }

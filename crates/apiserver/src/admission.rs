@@ -29,7 +29,7 @@ use serde_json::Value;
 use store::{Freshness, Guard, View};
 
 use crate::{
-    authz, object,
+    Config, authz, object,
     pipeline::Request,
     state::ServerState,
     status::{ApiError, resource},
@@ -45,20 +45,21 @@ mod pod;
 pub mod pod_security;
 pub mod quota;
 mod storage;
+mod tolerations;
 
 /// Completes a new object, served form and defaulted, from what other objects say; what was read becomes guards.
-pub type Complete = fn(&View, &mut Value) -> Result<Vec<Guard>, ApiError>;
+pub type Complete = fn(&Config, &View, &mut Value) -> Result<Vec<Guard>, ApiError>;
 
 /// What completes new objects of a kind, if anything does.
 #[must_use]
 pub fn completion(kind: &Kind) -> Option<Complete> {
     let all: [(&Kind, Complete); 6] = [
-        (&NODE, node::complete),
+        (&NODE, |_, view, object| node::complete(view, object)),
         (&POD, pod::complete),
-        (&INGRESS, ingress::complete),
-        (&PERSISTENT_VOLUME_CLAIM, storage::complete_claim),
-        (&PERSISTENT_VOLUME, storage::complete_volume),
-        (&VOLUME_ATTRIBUTES_CLASS, storage::complete_attributes),
+        (&INGRESS, |_, view, object| ingress::complete(view, object)),
+        (&PERSISTENT_VOLUME_CLAIM, |_, view, object| storage::complete_claim(view, object)),
+        (&PERSISTENT_VOLUME, |_, view, object| storage::complete_volume(view, object)),
+        (&VOLUME_ATTRIBUTES_CLASS, |_, view, object| storage::complete_attributes(view, object)),
     ];
     all.into_iter().find(|(known, _)| std::ptr::eq(*known, kind)).map(|(_, complete)| complete)
 }
@@ -139,6 +140,9 @@ pub fn update(
         && request.target.sub.is_some_and(|sub| sub.name == "ephemeralcontainers")
     {
         pod::extend(view, new)?;
+    }
+    if std::ptr::eq(request.target.kind, &POD) && request.target.sub.is_some_and(|sub| sub.name == "resize") {
+        guards.extend(pod::resize(view, new)?);
     }
     pod_security::check(shared, view, request, new, Some(old))?;
     if std::ptr::eq(request.target.kind, &PERSISTENT_VOLUME_CLAIM) && request.target.sub.is_none() {

@@ -42,6 +42,9 @@ const PODS: &str = "core/pods/";
 /// Prefix of all PersistentVolumes, which say whose claim they are for.
 const VOLUMES: &str = "core/persistentvolumes/";
 
+/// Prefix of the keys of VolumeAttachments.
+const ATTACHMENTS: &str = "storage.k8s.io/volumeattachments/";
+
 /// Pause before the index is built anew after the store's watch ended.
 const RESTART: Duration = Duration::from_millis(200);
 
@@ -133,6 +136,8 @@ impl Rules {
             (true, _) => self.nodes.write().remove(namespace, name),
             (_, true) if is_there => self.nodes.write().put_volume(&object),
             (_, true) => self.nodes.write().remove_volume(name),
+            _ if key.starts_with(ATTACHMENTS) && is_there => self.nodes.write().put_attachment(&object),
+            _ if key.starts_with(ATTACHMENTS) => self.nodes.write().remove_attachment(name),
             _ if is_there => _ = self.index.write().put(&object),
             _ => self.index.write().remove(meta::kind(&object), namespace, name),
         }
@@ -163,7 +168,7 @@ async fn follow_once(shared: &ServerState) -> Result<(), ApiError> {
     let mut wanted = rules.wanted.subscribe();
     let view = shared.storage.read(Freshness::Any).await?;
     let watch = |prefix: &str| shared.storage.watch(Scope { prefix: prefix.into(), index: None }, view.revision());
-    let mut events = stream::select_all([watch(PREFIX)?, watch(PODS)?, watch(VOLUMES)?]);
+    let mut events = stream::select_all([watch(PREFIX)?, watch(PODS)?, watch(VOLUMES)?, watch(ATTACHMENTS)?]);
     let (index, nodes) = tokio::task::spawn_blocking(move || indexes(&view)).await.map_err(ApiError::internal)?;
     *rules.index.write() = index;
     *rules.nodes.write() = nodes;
@@ -192,6 +197,7 @@ fn indexes(view: &View) -> (RbacIndex, NodeIndex) {
     view.range(PREFIX, None).for_each(|record| _ = index.put(&object::decode(record)));
     view.range(PODS, None).for_each(|record| nodes.put(&object::decode(record)));
     view.range(VOLUMES, None).for_each(|record| nodes.put_volume(&object::decode(record)));
+    view.range(ATTACHMENTS, None).for_each(|record| nodes.put_attachment(&object::decode(record)));
     (index, nodes)
 }
 

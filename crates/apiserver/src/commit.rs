@@ -30,6 +30,8 @@ pub enum Step {
     Done(Reply),
     /// Write, then answer.
     Write(Write),
+    /// An update that removes the last finalizer. The write deletes the object, but admission sees an update to this one.
+    Finalize(Write, Value),
 }
 
 /// How a write is made.
@@ -76,8 +78,9 @@ pub async fn attended(
             Box::pin(attention.convert(shared)).await?;
             continue;
         }
-        let write = match decided {
-            Ok(Step::Write(write)) => write,
+        let (write, finalized) = match decided {
+            Ok(Step::Write(write)) => (write, None),
+            Ok(Step::Finalize(write, object)) => (write, Some(object)),
             settled if freshness == Freshness::Linearizable => return done(settled),
             settled => {
                 freshness = Freshness::Linearizable;
@@ -94,6 +97,7 @@ pub async fn attended(
                 continue;
             }
             let (new, old) = seen?;
+            let new = finalized.unwrap_or(new);
             let asked = Box::pin(attention.ask(shared, &view, Change { new: &new, old: &old })).await;
             if attention.lacks() {
                 Box::pin(attention.convert(shared)).await?;
@@ -128,7 +132,7 @@ fn standing(write: &Write) -> Option<Revision> {
 fn done(step: Result<Step, ApiError>) -> Result<Reply, ApiError> {
     match step? {
         Step::Done(reply) => Ok(reply),
-        Step::Write(_) => Err(ApiError::internal("a write was taken for an answer")),
+        Step::Write(_) | Step::Finalize(..) => Err(ApiError::internal("a write was taken for an answer")),
     }
 }
 

@@ -45,6 +45,10 @@ pub struct Config {
     pub service_node_ports: String,
     /// How long an event lives after its last write, in seconds; 0 is for ever. The leader's setting counts.
     pub event_ttl_seconds: u64,
+    /// How long a new pod tolerates an unreachable node by default, in seconds. Set it to the same value on all nodes.
+    pub unreachable_toleration_seconds: u32,
+    /// The same for a pod that a ReplicaSet can replace on another node.
+    pub replaceable_toleration_seconds: u32,
     /// What pods may be where a namespace's labels do not say, and who may do everything. The same on all nodes.
     pub pod_security: PodSecurity,
     /// `host:port` clients are told to use (in `/api` and the discovery of keys), from outside and in pods. Empty means the
@@ -74,6 +78,8 @@ impl Default for Config {
             service_ranges: vec!["10.43.0.0/16".into()],
             service_node_ports: "30000-32767".into(),
             event_ttl_seconds: 3600,
+            unreachable_toleration_seconds: api::kinds::pod::tolerations::DEFAULT_SECONDS,
+            replaceable_toleration_seconds: 10,
             pod_security: PodSecurity::default(),
             advertise_address: String::new(),
             service_account_jwks_uri: String::new(),

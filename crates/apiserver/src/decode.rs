@@ -2,6 +2,7 @@
 //! What the rules are is in [`api`]; this is the order in which they run.
 
 use api::{
+    bounds,
     facts::{self, Type},
     field::Errors,
     kinds::{Kind, NameRule, Subresource},
@@ -246,6 +247,26 @@ pub fn check_update(kind: &Kind, part: &str, new: &Value, old: &Value, errors: &
         Some(validate) => validate(part, new, old, errors),
         None => (kind.hooks.validate_update)(new, old, errors),
     }
+}
+
+/// Checks the number of list items, before defaults and managed fields multiply their size.
+///
+/// # Errors
+/// 422 if there are too many.
+pub(crate) fn check_lists(kind: &Kind, new: &Value, old: Option<&Value>) -> Result<(), ApiError> {
+    let mut errors = Errors::new();
+    bounds::check_lists(new, old, &mut errors);
+    refuse(kind, meta::name(new), &errors)
+}
+
+/// Checks that an object in its final form can be read back.
+///
+/// # Errors
+/// 422 if it is nested too deep.
+pub(crate) fn check_depth(kind: &Kind, new: &Value, old: Option<&Value>) -> Result<(), ApiError> {
+    let mut errors = Errors::new();
+    bounds::check_depth(new, old, &mut errors);
+    refuse(kind, meta::name(new), &errors)
 }
 
 /// 422 if there are errors.

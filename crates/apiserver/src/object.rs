@@ -118,7 +118,7 @@ pub fn decode(record: &Record) -> Value {
 /// As [`decode`].
 #[must_use]
 pub fn decode_at(record: &Record, revision: Revision) -> Value {
-    serde_json::from_slice(&record.body.render(revision)).expect("records are written as JSON")
+    api::bounds::parse_stored(&record.body.render(revision)).expect("records are written as JSON")
 }
 
 /// The object of a record as this version of its kind serves it.

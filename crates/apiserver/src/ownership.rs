@@ -9,7 +9,7 @@ use api::{
 };
 use serde_json::Value;
 
-use crate::{options::WriteOptions, pipeline::Request, status::ApiError};
+use crate::{decode, options::WriteOptions, pipeline::Request, status::ApiError};
 
 /// A new object belongs to its creator.
 pub(crate) fn created(request: &Request, options: &WriteOptions, object: &mut Value) -> Result<(), ApiError> {
@@ -31,6 +31,7 @@ pub(crate) fn applied(
     live: Option<&Value>,
     config: &Value,
 ) -> Result<Value, ApiError> {
+    decode::check_lists(request.target.kind, config, live)?;
     record(request, options, |ty, writer| {
         api::apply::apply(live, config, ty, writer, options.force).map_err(ApiError::from)
     })?

@@ -11,6 +11,9 @@ use store::{Record, Scope};
 
 use crate::{http::query::Query, object, status::ApiError};
 
+/// Requirements of a request's label and field selectors together. Each is evaluated for every object and every event.
+const REQUIREMENTS_MAX: usize = 100;
+
 /// Which objects of a collection are wanted.
 #[derive(Clone, Debug)]
 pub struct Selection {
@@ -31,6 +34,13 @@ impl Selection {
     pub fn of(kind: &'static Kind, namespace: &str, query: &Query) -> Result<Self, ApiError> {
         let labels = query.get("labelSelector").map(Labels::parse).transpose().map_err(bad)?;
         let fields = query.get("fieldSelector").map(|text| fields(kind, text)).transpose()?;
+        let count =
+            labels.as_ref().map_or(0, |all| all.requirements().len()) + fields.as_ref().map_or(0, |all| all.0.len());
+        if count > REQUIREMENTS_MAX {
+            return Err(bad(format!(
+                "selectors may have at most {REQUIREMENTS_MAX} requirements in total, found {count}"
+            )));
+        }
         let namespace = match fields.as_ref().and_then(|f| f.exact("metadata.namespace")) {
             Some(named) if namespace.is_empty() => named,
             _ => namespace,

@@ -54,6 +54,7 @@ impl Authorizer for NodeAuthorizer<'_> {
             ("", "pods") => self.pods(node, request),
             ("coordination.k8s.io", "leases") => lease(node, request),
             ("storage.k8s.io", "csinodes") => self.drivers(node, request),
+            ("storage.k8s.io", "volumeattachments") => self.attachment(node, request),
             ("resource.k8s.io", "resourceclaims") => self.device_claim(node, request),
             ("resource.k8s.io", "resourceslices") => slice(node, request),
             _ => self.by_rules(request),
@@ -79,6 +80,13 @@ impl NodeAuthorizer<'_> {
         match request.verb == "create" || request.name == node {
             true => self.by_rules(request),
             false => Answer::no_opinion("can only access CSINode with the same name as the requesting node"),
+        }
+    }
+
+    fn attachment(&self, node: &str, request: &Attributes<'_>) -> Answer {
+        match self.index.has_attachment(node, request.name) {
+            true => self.by_rules(request),
+            false => Answer::no_opinion(format!("no relationship found between node '{node}' and this object")),
         }
     }
 

@@ -78,27 +78,23 @@ fn single<'a>(items: &BTreeMap<String, Vec<&'a Value>>, element: &str) -> Option
     items.get(element).and_then(|items| items.first()).copied()
 }
 
-/// Refuses a configuration that names one item twice.
-pub(super) fn check_unique(config: &Value, node: Node, path: &str) -> Result<(), String> {
+/// The path of the first list item that a configuration names twice. The path is built only if there is such an item.
+pub(super) fn find_duplicate(config: &Value, node: Node) -> Option<String> {
     if !is_granular(node) {
-        return Ok(());
+        return None;
     }
     match config {
-        Value::Object(map) => {
-            map.iter().try_for_each(|(name, value)| check_unique(value, node.child(name), &format!("{path}.{name}")))
-        }
+        Value::Object(map) => map
+            .iter()
+            .find_map(|(name, value)| find_duplicate(value, node.child(name)).map(|below| format!(".{name}{below}"))),
         Value::Array(items) => {
             let mut seen = BTreeSet::new();
-            for (index, item) in items.iter().enumerate() {
+            items.iter().enumerate().find_map(|(index, item)| {
                 let name = element(item, index, node);
-                let at = format!("{path}[{}]", name.split_once(':').map_or("", |(_, rest)| rest));
-                if !seen.insert(name) {
-                    return Err(format!("failed to create typed patch object: {at}: duplicate entries for key"));
-                }
-                check_unique(item, node.item(), &at)?;
-            }
-            Ok(())
+                let below = if seen.insert(name.clone()) { find_duplicate(item, node.item())? } else { String::new() };
+                Some(format!("[{}]{below}", name.split_once(':').map_or("", |(_, rest)| rest)))
+            })
         }
-        _ => Ok(()),
+        _ => None,
     }
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{
     Column, Ctx, Hooks, Kind, NameRule, SelectableField, Storage, Subresource,
     columns::{AGE, NAME, NONE, human_duration},
-    read::{carry_over, child, items, text},
+    read::{carry_over, child, indexed, items, text},
     workload::status,
 };
 use crate::meta;
@@ -101,8 +101,9 @@ fn keep_certificate(new: &mut Value, old: &Value) {
 /// New conditions have their times.
 fn stamp(new: &mut Value, old: &Value, ctx: &Ctx) {
     let conditions = new.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
+    let stored = indexed(items(old, "/status/conditions"), "/type");
     for one in conditions.into_iter().flatten() {
-        let before = items(old, "/status/conditions").iter().find(|known| known["type"] == one["type"]);
+        let before = stored.get(text(one, "/type")).copied();
         if before.is_none() && one.get("lastUpdateTime").is_none() {
             one["lastUpdateTime"] = meta::time(ctx.now).into();
         }

@@ -74,8 +74,10 @@ fn topology(driver: &Value, path: &Path<'_>, errors: &mut Errors) {
 /// A driver may come and go; what it says stays.
 fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     let path = Path::new("CSINodeDriver");
+    let mut stored = super::read::indexed(items(old, "/spec/drivers"), "/name");
     for one in items(new, "/spec/drivers") {
-        let before = items(old, "/spec/drivers").iter().find(|old| old["name"] == one["name"]);
+        // Removed, so that a repeated name, which is an error of its own, is not compared again.
+        let before = stored.remove(text(one, "/name"));
         // How many volumes a node may have changes with what else is attached to it.
         let fixed = |driver: &Value| {
             let mut driver = driver.clone();

@@ -195,7 +195,7 @@ fn prepare_update(new: &mut Value, old: &Value) {
             spec.entry(field).or_insert_with(|| known.clone());
         }
     }
-    tolerations::fill(new);
+    tolerations::carry_over(new, old);
     count_generation(new, old);
 }
 

@@ -24,13 +24,7 @@ pub fn check_number(number: i64, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// A name of a port is a label that no earlier port has; it may be absent of an only port.
-pub fn check_name<'a>(
-    name: &str,
-    required: bool,
-    mut earlier: impl Iterator<Item = &'a str>,
-    path: &Path<'_>,
-    errors: &mut Errors,
-) {
+pub fn check_name(name: &str, required: bool, is_repeated: bool, path: &Path<'_>, errors: &mut Errors) {
     if name.is_empty() {
         if required {
             errors.required(path, "");
@@ -38,7 +32,7 @@ pub fn check_name<'a>(
         return;
     }
     names::dns1123_label(name).into_iter().for_each(|message| errors.invalid(path, name, message));
-    if earlier.any(|other| other == name) {
+    if is_repeated {
         errors.duplicate(path, name);
     }
 }

@@ -1,5 +1,7 @@
 //! Small readers of JSON objects that hooks and columns share. An absent field reads as empty, as in Kubernetes.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::{Map, Value};
 
 use crate::field::{Errors, Path};
@@ -7,6 +9,7 @@ use crate::field::{Errors, Path};
 /// As [`Value::pointer`], which copies each part of a pointer twice to undo escapes that few have.
 #[must_use]
 pub fn at<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
+    crate::bounds::count_read();
     let (mut found, mut rest) = (object, pointer);
     while let (Value::Object(fields), Some(path)) = (found, rest.strip_prefix('/')) {
         let (name, after) = path.split_at(path.bytes().position(|byte| b"/~".contains(&byte)).unwrap_or(path.len()));
@@ -38,6 +41,16 @@ pub fn plain(value: &Value) -> String {
 #[must_use]
 pub fn items<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
     at(object, pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}
+
+/// The distinct texts that the items of a list have at a pointer.
+pub(crate) fn texts<'a>(list: &'a [Value], pointer: &str) -> BTreeSet<&'a str> {
+    list.iter().map(|item| text(item, pointer)).collect()
+}
+
+/// The items of a list by their text at a pointer. Of two items with the same text, the first wins.
+pub(crate) fn indexed<'a>(list: &'a [Value], pointer: &str) -> BTreeMap<&'a str, &'a Value> {
+    list.iter().rev().map(|item| (text(item, pointer), item)).collect()
 }
 
 /// The entries of the map at a JSON pointer.

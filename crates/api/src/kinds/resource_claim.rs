@@ -105,6 +105,14 @@ pub fn claim_of_pod<'a>(pod: &'a Value, wanted: &'a Value) -> Option<&'a str> {
     name(wanted).or_else(|| name(made()?))
 }
 
+/// [`claim_of_pod`] for all of a pod's `resourceClaims`, in one pass.
+pub fn claims_of_pod<'a>(pod: &'a Value) -> impl Iterator<Item = &'a str> {
+    let name = |of: &'a Value| of.get("resourceClaimName").and_then(Value::as_str);
+    let made = super::read::indexed(items(pod, "/status/resourceClaimStatuses"), "/name");
+    let wanted = items(pod, "/spec/resourceClaims").iter();
+    wanted.filter_map(move |one| name(one).or_else(|| name(made.get(text(one, "/name")).copied()?)))
+}
+
 fn keep_spec(new: &Value, old: &Value, errors: &mut Errors) {
     if new.get("spec") != old.get("spec") {
         errors.invalid(&Path::new("spec"), new["spec"].clone(), "field is immutable");

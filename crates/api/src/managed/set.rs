@@ -16,9 +16,10 @@ const DEPTH_MAX: usize = 100;
 pub struct Set(BTreeMap<String, Entry>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Entry {
-    member: bool,
-    below: Set,
+pub(super) struct Entry {
+    /// Whether the path that ends here is in the set.
+    pub(super) member: bool,
+    pub(super) below: Set,
 }
 
 impl Set {
@@ -43,6 +44,18 @@ impl Set {
         } else {
             entry.below.insert(rest);
         }
+    }
+
+    /// Adds a subtree under an element that is not in the set yet. Unlike [`Self::insert`], it does not copy a path for
+    /// each member, which is quadratic under a long key.
+    pub(super) fn attach(&mut self, element: &str, entry: Entry) {
+        self.0.extend(Entry::kept(element, entry.member, entry.below));
+    }
+
+    /// The number of paths in the set.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.0.values().map(|entry| usize::from(entry.member) + entry.below.len()).sum()
     }
 
     /// Whether exactly this path is in it.
@@ -70,8 +83,10 @@ impl Set {
         all
     }
 
-    fn extend(&mut self, other: &Self) {
+    /// Adds all paths of another set.
+    pub(crate) fn extend(&mut self, other: &Self) {
         for (element, theirs) in &other.0 {
+            crate::bounds::count_read();
             let entry = self.0.entry(element.clone()).or_default();
             entry.member |= theirs.member;
             entry.below.extend(&theirs.below);
@@ -128,17 +143,24 @@ impl Set {
     /// All paths in it, in order, as messages spell them: `.spec.containers[name="a"].image`.
     #[must_use]
     pub fn paths(&self) -> Vec<String> {
+        self.first_paths(usize::MAX)
+    }
+
+    /// The first `limit` of [`Self::paths`].
+    pub(crate) fn first_paths(&self, limit: usize) -> Vec<String> {
         let mut paths = Vec::new();
-        self.collect_paths("", &mut paths);
+        self.collect_paths("", limit, &mut paths);
         paths
     }
 
-    fn collect_paths(&self, prefix: &str, paths: &mut Vec<String>) {
-        for (element, _) in self.0.iter().filter(|(_, entry)| entry.member) {
-            paths.push(format!("{prefix}{}", spell(element)));
-        }
+    fn collect_paths(&self, prefix: &str, limit: usize, paths: &mut Vec<String>) {
+        let path = |element: &str| format!("{prefix}{}", crate::bounds::shown(&spell(element)));
+        let members = self.0.iter().filter(|(_, entry)| entry.member).take(limit - paths.len());
+        paths.extend(members.map(|(element, _)| path(element)));
         for (element, entry) in &self.0 {
-            entry.below.collect_paths(&format!("{prefix}{}", spell(element)), paths);
+            if paths.len() < limit && !entry.below.is_empty() {
+                entry.below.collect_paths(&path(element), limit, paths);
+            }
         }
     }
 

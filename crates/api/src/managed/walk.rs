@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use super::Set;
+use super::{Set, set::Entry};
 use crate::{
     facts::Shape,
     schema::{Kind, Node},
@@ -36,56 +36,60 @@ impl Changes {
 /// Every field that a configuration names.
 #[must_use]
 pub fn fields_of(value: &Value, node: Node) -> Set {
-    let mut set = Set::new();
-    collect(value, node, &mut Vec::new(), &mut set);
-    set
+    collect(value, node).below
 }
 
-fn collect(value: &Value, node: Node, path: &mut Vec<String>, set: &mut Set) {
+fn collect(value: &Value, node: Node) -> Entry {
+    crate::bounds::count_read();
+    let mut below = Set::new();
     match (node.kind, value) {
-        (Kind::Leaf(_), _) => set.insert(path),
         (Kind::Object(_) | Kind::Map(_), Value::Object(map)) => {
             for (name, value) in map {
-                path.push(format!("f:{name}"));
-                collect(value, node.child(name), path, set);
+                let mut field = collect(value, node.child(name));
                 let empty = value.is_null() || value.as_object().is_some_and(Map::is_empty);
-                if empty || !node.declares(name) {
-                    set.insert(path);
-                }
-                path.pop();
+                field.member |= empty || !node.declares(name);
+                below.attach(&format!("f:{name}"), field);
             }
         }
         (Kind::Set(_) | Kind::Keyed(..), Value::Array(items)) => {
             for (element, items) in &group(items, node) {
-                path.push(element.clone());
-                set.insert(path);
-                if let [item] = items.as_slice() {
-                    collect(item, node.item(), path, set);
-                }
-                path.pop();
+                let fields = if let [item] = items.as_slice() { fields_of(item, node.item()) } else { Set::new() };
+                below.attach(element, Entry { member: true, below: fields });
             }
         }
-        _ => set.insert(path),
+        _ => return Entry { member: true, below },
     }
+    Entry { member: false, below }
 }
 
 /// What became of each field; `None` stands for nothing at all.
 #[must_use]
 pub fn compare(old: Option<&Value>, new: Option<&Value>, node: Node) -> Changes {
-    let mut changes = Changes::default();
-    compare_at(old, new, node, &mut Vec::new(), &mut changes);
-    changes
+    let Delta { added, modified, removed } = compare_at(old, new, node);
+    Changes { added: added.below, modified: modified.below, removed: removed.below }
 }
 
-fn compare_at<'a>(
-    old: Option<&'a Value>,
-    new: Option<&'a Value>,
-    node: Node,
-    path: &mut Vec<String>,
-    changes: &mut Changes,
-) {
+/// The [`Changes`] at and below one path.
+#[derive(Default)]
+struct Delta {
+    added: Entry,
+    modified: Entry,
+    removed: Entry,
+}
+
+impl Delta {
+    fn attach(&mut self, element: &str, child: Self) {
+        self.added.below.attach(element, child.added);
+        self.modified.below.attach(element, child.modified);
+        self.removed.below.attach(element, child.removed);
+    }
+}
+
+fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) -> Delta {
+    crate::bounds::count_read();
+    let mut delta = Delta::default();
     if old == new {
-        return;
+        return delta;
     }
     let both_empty = is_empty(old) && is_empty(new);
     match node.kind {
@@ -96,54 +100,36 @@ fn compare_at<'a>(
             for name in names {
                 let unwritten = node.unwritten(name);
                 let side = |map: Option<&'a Map<String, Value>>| map.and_then(|map| map.get(name).or(unwritten));
-                path.push(format!("f:{name}"));
-                compare_at(side(before), side(after), node.child(name), path, changes);
-                path.pop();
+                delta.attach(&format!("f:{name}"), compare_at(side(before), side(after), node.child(name)));
             }
-            container(old, new, path, changes);
         }
         Kind::Set(_) | Kind::Keyed(..) if !both_empty && lists(old) && lists(new) => {
-            compare_lists(old, new, node, path, changes);
-            container(old, new, path, changes);
+            compare_lists(old, new, node, &mut delta);
         }
-        _ => leaf(old, new, path, changes),
+        _ => delta.modified.member = old.is_some() && new.is_some(),
     }
+    (delta.added.member, delta.removed.member) = (old.is_none(), new.is_none());
+    delta
 }
 
-fn compare_lists(old: Option<&Value>, new: Option<&Value>, node: Node, path: &mut Vec<String>, changes: &mut Changes) {
+fn compare_lists(old: Option<&Value>, new: Option<&Value>, node: Node, delta: &mut Delta) {
     let (before, after) = (group(items(old), node), group(items(new), node));
     let added = after.keys().filter(|element| !before.contains_key(*element));
     for element in before.keys().chain(added) {
         let none = Vec::new();
         let (old, new) = (before.get(element).unwrap_or(&none), after.get(element).unwrap_or(&none));
-        path.push(element.clone());
+        let mut item = Delta::default();
         if old.len() <= 1 && new.len() <= 1 {
-            compare_at(old.first().copied(), new.first().copied(), node.item(), path, changes);
+            item = compare_at(old.first().copied(), new.first().copied(), node.item());
         } else if old.is_empty() {
-            changes.added.insert(path);
+            item.added.member = true;
         } else if new.is_empty() {
-            changes.removed.insert(path);
-        } else if old != new {
-            changes.modified.insert(path);
+            item.removed.member = true;
+        } else {
+            item.modified.member = old != new;
         }
-        path.pop();
+        delta.attach(element, item);
     }
-}
-
-/// An object or list that came or went as such, beside what is in it.
-fn container(old: Option<&Value>, new: Option<&Value>, path: &[String], changes: &mut Changes) {
-    match (old, new) {
-        (None, Some(_)) => changes.added.insert(path),
-        (Some(_), None) => changes.removed.insert(path),
-        _ => {}
-    }
-}
-
-fn leaf(old: Option<&Value>, new: Option<&Value>, path: &[String], changes: &mut Changes) {
-    if old.is_some() && new.is_some() && old != new {
-        changes.modified.insert(path);
-    }
-    container(old, new, path, changes);
 }
 
 fn items(value: Option<&Value>) -> &[Value] {

@@ -99,7 +99,8 @@ fn class_in(scope: &str, class: &str, operator: &str, values: &[Value]) -> bool 
         "DoesNotExist" => Operator::DoesNotExist,
         _ => Operator::Exists,
     };
-    let values = values.iter().filter_map(Value::as_str).map(Into::into).collect();
+    let mut values: Vec<String> = values.iter().filter_map(Value::as_str).map(Into::into).collect();
+    values.sort_unstable();
     let class = Some(class).filter(|class| !class.is_empty());
     Requirement { key: scope.into(), operator, values }.holds(class)
 }

@@ -6,26 +6,28 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess,
 use serde_json::{Map, Number, Value};
 
 use super::{COMPLAINTS_MAX, DecodeError};
-use crate::gotext::quote;
+use crate::{
+    bounds::{DEPTH_MAX, shown},
+    gotext::quote,
+};
 
-/// Deepest nesting read. Upstream's parser stops at 10,000 levels; no API type comes near this bound, below which
-/// every recursive walk of a value is safe.
-const DEPTH_MAX: usize = 100;
+/// Bytes of field paths that one pass builds for complaints. Many fields can share one long path.
+const PATH_BYTES_MAX: usize = 8 << 20;
 
 /// Reads JSON; the second part is `duplicate field "x"` for each field that occurs again.
 ///
 /// # Errors
 /// No JSON, bytes after it, or nested too deep.
 pub fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), DecodeError> {
-    read(bytes, Notes::default())
+    read(bytes, Notes::default()).map(|(value, notes)| (value, notes.complaints))
 }
 
-fn read(bytes: &[u8], notes: Notes) -> Result<(Value, Vec<String>), DecodeError> {
+fn read(bytes: &[u8], notes: Notes) -> Result<(Value, Notes), DecodeError> {
     let notes = RefCell::new(notes);
     let mut reader = serde_json::Deserializer::from_slice(bytes);
     let value = Seed { notes: &notes }.deserialize(&mut reader).map_err(|error| syntax(&error))?;
     reader.end().map_err(|error| syntax(&error))?;
-    Ok((value, notes.into_inner().complaints))
+    Ok((value, notes.into_inner()))
 }
 
 /// What [`parse`] and [`super::conform`] complained of, in the order of the bytes. Only several complaints cost another pass.
@@ -35,8 +37,10 @@ pub fn in_order(bytes: &[u8], duplicate: Vec<String>, unknown: Vec<String>) -> V
     let all = duplicate.len() + unknown.len();
     if all > 1 {
         let notes = Notes { unknown: unknown.iter().cloned().collect(), ..Notes::default() };
-        if let Ok((_, complaints)) = read(bytes, notes) {
-            return complaints;
+        if let Ok((_, notes)) = read(bytes, notes)
+            && notes.path_bytes <= PATH_BYTES_MAX
+        {
+            return notes.complaints;
         }
     }
     duplicate.into_iter().chain(unknown).collect()
@@ -61,7 +65,7 @@ fn spell(path: &[String]) -> String {
         if !spelt.is_empty() && !step.starts_with('[') {
             spelt.push('.');
         }
-        spelt.push_str(step);
+        spelt.push_str(&shown(step));
     }
     spelt
 }
@@ -74,15 +78,19 @@ struct Notes {
     unknown: BTreeSet<String>,
     /// Steps to the unknown field around.
     within: Option<usize>,
+    /// Counts towards [`PATH_BYTES_MAX`].
+    path_bytes: usize,
 }
 
 impl Notes {
     /// Called where the path ends in a field; `again`: which is there already.
     fn field(&mut self, again: bool) {
-        if self.within.is_some() || (!again && self.unknown.is_empty()) {
+        if self.within.is_some() || (!again && self.unknown.is_empty()) || self.path_bytes > PATH_BYTES_MAX {
             return;
         }
-        let unknown = Some(unknown(&self.path)).filter(|complaint| self.unknown.contains(complaint));
+        let complaint = unknown(&self.path);
+        self.path_bytes += complaint.len();
+        let unknown = Some(complaint).filter(|complaint| self.unknown.contains(complaint));
         if unknown.is_some() {
             self.within = Some(self.path.len());
         }

@@ -8,7 +8,7 @@ use api::{
         Kind,
         limit_range::LIMIT_RANGE,
         node::NODE,
-        pod::{MIRROR, POD, tolerations},
+        pod::{MIRROR, POD},
         priority_class::{self, PRIORITY_CLASS},
         read::{entries, is_true, items, plain, text},
         runtime_class::RUNTIME_CLASS,
@@ -20,8 +20,8 @@ use api::{
 use serde_json::{Value, json};
 use store::{Guard, View};
 
-use super::mountable;
-use crate::{object, status::ApiError, verbs::binding};
+use super::{mountable, tolerations};
+use crate::{Config, object, status::ApiError, verbs::binding};
 
 /// Where containers find their token.
 const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -38,8 +38,8 @@ type Guards = Result<Vec<Guard>, ApiError>;
 ///
 /// # Errors
 /// 403 where it names what is not there, or claims what it may not.
-pub(super) fn complete(view: &View, pod: &mut Value) -> Guards {
-    tolerations::fill(pod);
+pub(super) fn complete(config: &Config, view: &View, pod: &mut Value) -> Guards {
+    tolerations::fill(config, view, pod);
     let mut guards = service_account(view, pod)?;
     guards.extend(priority(view, pod)?);
     guards.extend(limit_ranges(view, pod)?);
@@ -115,12 +115,28 @@ pub(super) fn extend(view: &View, pod: &Value) -> Result<(), ApiError> {
 
 /// Every range fills in what is open, then the pod must keep to all.
 fn limit_ranges(view: &View, pod: &mut Value) -> Guards {
-    let prefix = object::prefix(&LIMIT_RANGE, meta::namespace(pod));
-    let records: Vec<_> = view.range(&prefix, None).collect();
-    let ranges: Vec<Value> = records.iter().map(|record| object::decode(record)).collect();
+    let (ranges, guards) = ranges_of(view, pod);
     ranges.iter().for_each(|range| limits::fill(range, pod));
-    ranges.iter().try_for_each(|range| limits::check(range, pod)).map_err(|why| refused(pod, &why))?;
-    Ok(records.iter().map(|record| Guard::Unchanged(record.key.clone(), record.modified)).collect())
+    check_ranges(&ranges, pod).map(|()| guards)
+}
+
+/// A resized pod must stay within the LimitRanges of its namespace.
+///
+/// # Errors
+/// 403 if it does not.
+pub(super) fn resize(view: &View, pod: &Value) -> Guards {
+    let (ranges, guards) = ranges_of(view, pod);
+    check_ranges(&ranges, pod).map(|()| guards)
+}
+
+fn ranges_of(view: &View, pod: &Value) -> (Vec<Value>, Vec<Guard>) {
+    let prefix = object::prefix(&LIMIT_RANGE, meta::namespace(pod));
+    let ranges = view.range(&prefix, None);
+    ranges.map(|record| (object::decode(record), Guard::Unchanged(record.key.clone(), record.modified))).unzip()
+}
+
+fn check_ranges(ranges: &[Value], pod: &Value) -> Result<(), ApiError> {
+    ranges.iter().try_for_each(|range| limits::check(range, pod)).map_err(|why| refused(pod, &why))
 }
 
 fn refused(pod: &Value, why: &str) -> ApiError {

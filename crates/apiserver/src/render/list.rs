@@ -36,7 +36,7 @@ impl Renderer {
         while let Some(chunk) = chunks.next() {
             all.extend_from_slice(&chunk);
         }
-        let value = serde_json::from_slice(&all).unwrap_or_default();
+        let value = api::bounds::parse_stored(&all).unwrap_or_default();
         encode(Encoding::Yaml, &value)
     }
 

@@ -99,13 +99,15 @@ pub(super) fn complete_and_decide(
     own: Own,
 ) -> Result<Step, ApiError> {
     let kind = request.target.kind;
+    // A webhook may have changed the object since `prepare`.
+    decode::check_lists(kind, &object, None)?;
     if let Some(complete) = admission::completion(kind) {
         // That there is no such namespace is told before anything else.
         admission::namespace_open(view, kind, meta::namespace(&object), meta::name(&object))?;
         kind.default(&mut object);
         // Nobody owns what the cluster adds, so that nobody takes it away by not saying it again.
         own(request, options, &mut object)?;
-        let guards = complete(view, &mut object)?;
+        let guards = complete(&shared.config, view, &mut object)?;
         let object = finish(request, options, object, |_, _, _| Ok(()))?;
         return decide(shared, view, request, &object, guards);
     }
@@ -130,6 +132,7 @@ pub(super) fn prepare(request: &Request, mut object: Value, uid: &str) -> Result
         return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
     }
     decode::check_place(&request.target, &mut object)?;
+    decode::check_lists(request.target.kind, &object, None)?;
     for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "generation", "selfLink", "managedFields"] {
         meta::set(&mut object, field, None);
     }
@@ -151,6 +154,7 @@ fn finish(request: &Request, options: &WriteOptions, mut object: Value, own: Own
     }
     decode::validate(kind, &object)?;
     request.to_storage(&mut object)?;
+    decode::check_depth(kind, &object, None)?;
     Ok(object)
 }
 

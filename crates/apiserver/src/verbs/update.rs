@@ -113,6 +113,7 @@ pub(super) fn finish(
     let (kind, name) = (request.target.kind, request.target.name.as_str());
     check_uid(request, &new, meta::uid(old))?;
     check_version(kind, name, &new, meta::resource_version(old))?;
+    decode::check_lists(kind, &new, Some(old))?;
     carry_over(&mut new, old);
     kind.default(&mut new);
     match request.target.sub {
@@ -158,7 +159,7 @@ pub(super) fn step(
     if meta::is_being_deleted(&new) && !lifecycle::pending(kind, &new) {
         let mut ops = vec![Op::Delete(Arc::clone(&record.key))];
         ops.extend(allocate::removed(kind, old));
-        return Ok(Step::Write(Write { guards, ops, reply: gone(new) }));
+        return Ok(Step::Finalize(Write { guards, ops, reply: gone(new.clone()) }, new));
     }
     let told = warnings(request, old, &new);
     let (unchanged, counted) = admission::quota::charge(view, request, kind, Some(old), &new)?;
@@ -167,6 +168,7 @@ pub(super) fn step(
     let (held, given) = allocate::written(&shared.pools, view, request.now, kind, Some(old), &mut new)?;
     guards.extend(held);
     request.to_storage(new.to_mut())?;
+    decode::check_depth(kind, &new, Some(old))?;
     let put = object::put(kind, Arc::clone(&record.key), &new);
     if matches!(&put, Op::Put { body, .. } if *body == record.body) {
         return Ok(Step::Done(Reply::ok(Object::Stored(Arc::clone(record))).warn(told)));

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
+use api::kinds::{certificate_signing_request::CERTIFICATE_SIGNING_REQUEST, volume_attachment::VOLUME_ATTACHMENT};
+use auth::User;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use futures::stream;
+use rcgen::{CertificateParams, DnType, KeyPair};
 use serde_json::{Value, json};
 
 use crate::{
@@ -121,5 +125,39 @@ async fn a_refused_body_is_no_broken_connection() {
             check(&mut stranger, ask(&format!("POST {CORE}/configmaps")).json(&body), 403, "cannot create").await;
         }
         check(&mut stranger, ask("GET /version"), 200, "major").await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_requests_certificates_only_in_its_own_name() {
+    let cluster = Cluster::new().await;
+    let node = cluster.server.client().of(User::node("n1"), "test");
+    let cases = [
+        ("kubernetes.io/kubelet-serving", "system:node:n1", 201),
+        ("kubernetes.io/kubelet-serving", "system:node:n2", 403),
+        ("kubernetes.io/kube-apiserver-client-kubelet", "admin", 403),
+        ("kubernetes.io/kube-apiserver-client", "system:node:n2", 403),
+        ("example.com/custom", "anything", 201),
+    ];
+    for (signer, name, expect) in cases {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        let pem = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+        let spec = json!({ "request": STANDARD.encode(pem), "signerName": signer, "usages": ["client auth"] });
+        let request = json!({ "metadata": { "generateName": "csr-" }, "spec": spec });
+        let created = node.create(&CERTIFICATE_SIGNING_REQUEST, "", &request).await;
+        assert_eq!(created.map_or_else(|error| error.code(), |_| 201), expect, "{signer} {name}");
+    }
+}
+
+#[tokio::test]
+async fn a_node_reads_only_its_own_volume_attachments() {
+    let cluster = Cluster::new().await;
+    let admin = cluster.server.client().of(User::new("admin", &["system:masters"]), "test");
+    let spec = json!({ "attacher": "d", "nodeName": "n1", "source": { "persistentVolumeName": "v" } });
+    admin.create(&VOLUME_ATTACHMENT, "", &json!({ "metadata": { "name": "a" }, "spec": spec })).await.unwrap();
+    for (node, expect) in [("n1", 200), ("n2", 403)] {
+        let read = cluster.server.client().of(User::node(node), "test").get(&VOLUME_ATTACHMENT, "", "a").await;
+        assert_eq!(read.map_or_else(|error| error.code(), |_| 200), expect, "{node}");
     }
 }

@@ -23,6 +23,10 @@ const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 /// Serves until the test ends; returns its port.
 async fn serve(authority: &Authority) -> u16 {
     let (certificate, key) = authority.leaf("webhook", "");
+    serve_as(&certificate, &key).await
+}
+
+async fn serve_as(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> u16 {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
@@ -63,6 +67,11 @@ async fn answer(request: Request<Incoming>) -> Result<Response<Full<bytes::Bytes
             json!([{ "op": "add", "path": "/a", "value": "new" }, { "op": "add", "path": "/b", "value": "new" }]);
         response["patchType"] = "JSONPatch".into();
         response["patch"] = STANDARD.encode(patch.to_string()).into();
+    } else if path == "/deepen" {
+        let deep = (0..98).fold(json!(1), |inner, _| json!({ "a": inner }));
+        response["patchType"] = "JSONPatch".into();
+        response["patch"] =
+            STANDARD.encode(json!([{ "op": "add", "path": "/data/a/a", "value": deep }]).to_string()).into();
     } else if asked["name"] == "bad" {
         response["allowed"] = false.into();
         response["status"] = json!({ "code": 403, "message": "bad by name" });
@@ -235,4 +244,35 @@ async fn what_a_webhook_adds_beside_the_schema_is_pruned() {
     let note = json!({ "apiVersion": "example.com/v1", "kind": "Note", "metadata": { "name": "one" } });
     let expect = r#"{"a":"new","apiVersion":"example.com/v1","kind":"Note""#;
     check(&mut admin, ask("POST /apis/example.com/v1/notes").json(&note), 201, expect).await;
+}
+
+#[tokio::test]
+async fn a_webhook_with_a_self_signed_certificate_sees_the_last_finalizer_removed() {
+    let cluster = Cluster::new().await;
+    let (mut params, key) =
+        (rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap(), rcgen::KeyPair::generate().unwrap());
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let certificate = params.self_signed(&key).unwrap();
+    let mut hook = webhook(&cluster, serve_as(&certificate, &key).await, "/judge", &json!({}));
+    hook["clientConfig"]["caBundle"] = STANDARD.encode(certificate.pem()).into();
+    let mut admin = cluster.admin(Protocol::H1).await;
+    configure(&mut admin, "validating", "own", hook).await;
+    let held = json!({ "metadata": { "name": "held", "finalizers": ["example.com/f"] } });
+    check(&mut admin, ask(&format!("POST {MAPS}")).json(&held), 201, "held").await;
+    check(&mut admin, ask(&format!("DELETE {MAPS}/held")), 200, "deletionTimestamp").await;
+    let released = check(&mut admin, ask(&format!("PUT {MAPS}/held")).json(&map("held")), 200, "held").await;
+    assert!(released.header("warning").contains("ConfigMap"), "{}", released.header("warning"));
+    check(&mut admin, ask(&format!("GET {MAPS}/held")), 404, "not found").await;
+}
+
+#[tokio::test]
+async fn a_webhook_cannot_nest_an_object_too_deep() {
+    const REVISIONS: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
+    let cluster = Cluster::new().await;
+    let port = serve(&cluster.authority).await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let rule = json!({ "operations": ["CREATE"], "apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["*"] });
+    configure(&mut admin, "mutating", "deep", webhook(&cluster, port, "/deepen", &json!({ "rules": [rule] }))).await;
+    let revision = json!({ "metadata": { "name": "r" }, "revision": 1, "data": { "a": {} } });
+    check(&mut admin, ask(&format!("POST {REVISIONS}")).json(&revision), 500, "more than 100 levels deep").await;
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test's helpers may fail loudly")]
 
+mod bounds;
 mod cluster;
 mod evictions;
 mod pipeline;
@@ -9,4 +10,6 @@ mod pods;
 mod quotas;
 mod services;
 mod storage;
+mod tolerations;
+mod watches;
 mod workloads;

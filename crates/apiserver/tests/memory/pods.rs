@@ -58,7 +58,7 @@ async fn a_new_pod_is_completed() {
         let toleration = &spec["tolerations"][index];
         (toleration["key"].as_str().unwrap(), toleration["tolerationSeconds"].as_i64().unwrap())
     };
-    assert_eq!((bears(0), bears(1)), (("node.kubernetes.io/not-ready", 300), ("node.kubernetes.io/unreachable", 10)));
+    assert_eq!((bears(0), bears(1)), (("node.kubernetes.io/not-ready", 300), ("node.kubernetes.io/unreachable", 300)));
     let owned = pod["metadata"]["managedFields"][0]["fieldsV1"].to_string();
     assert!(owned.contains("f:containers"), "{owned}");
     // What the cluster adds is nobody's.
@@ -306,4 +306,20 @@ async fn a_token_ends_with_its_pod() {
     admin.delete(&POD, "default", "p", &Value::Null).await.unwrap();
     let ended = review().await;
     assert_ne!(ended["authenticated"], true, "{ended}");
+}
+
+#[tokio::test]
+async fn a_resize_stays_within_the_limit_range() {
+    let (_server, admin) = cluster().await;
+    let range =
+        json!({ "metadata": { "name": "r" }, "spec": { "limits": [{ "type": "Container", "max": { "cpu": "2" } }] } });
+    admin.create(&api::kinds::limit_range::LIMIT_RANGE, "default", &range).await.unwrap();
+    let sized = |cpu: &str| {
+        let resources = json!({ "requests": { "cpu": "1" }, "limits": { "cpu": cpu } });
+        json!({ "containers": [{ "name": "a", "image": "i", "resources": resources }] })
+    };
+    create(&admin, "p", sized("1")).await.unwrap();
+    patch(&admin, "p", "resize", json!({ "spec": sized("2") })).await.unwrap();
+    let why = r#"pods "p" is forbidden: maximum cpu usage per Container is 2, but limit is 3"#;
+    assert_eq!(told(patch(&admin, "p", "resize", json!({ "spec": sized("3") })).await), (403, why.to_owned()));
 }

@@ -1,5 +1,5 @@
-//! Which node uses what, by the pods bound to it. Main type: [`NodeIndex`]; fed with pods and PersistentVolumes as they
-//! change.
+//! Which node uses what, by the pods bound to it. Main type: [`NodeIndex`]; fed with pods, PersistentVolumes and
+//! VolumeAttachments as they change.
 
 use std::collections::{HashMap, HashSet};
 
@@ -7,7 +7,7 @@ use api::{
     kinds::{
         pod::{MIRROR, claim_name},
         read::{items, text},
-        resource_claim::claim_of_pod,
+        resource_claim::claims_of_pod,
     },
     meta,
 };
@@ -25,6 +25,8 @@ pub struct NodeIndex {
     volumes: HashMap<String, Claimed>,
     /// PersistentVolumes that a Secret opens on nodes, by its namespace and name.
     opened: HashMap<(String, String), HashSet<String>>,
+    /// The node of each VolumeAttachment.
+    attachments: HashMap<String, String>,
 }
 
 /// A PersistentVolume that a claim has.
@@ -120,6 +122,22 @@ impl NodeIndex {
         }
     }
 
+    /// Records the node of a VolumeAttachment.
+    pub fn put_attachment(&mut self, attachment: &Value) {
+        self.attachments.insert(meta::name(attachment).to_owned(), text(attachment, "/spec/nodeName").to_owned());
+    }
+
+    /// Forgets a VolumeAttachment.
+    pub fn remove_attachment(&mut self, name: &str) {
+        self.attachments.remove(name);
+    }
+
+    /// Whether a VolumeAttachment is for this node.
+    #[must_use]
+    pub fn has_attachment(&self, node: &str, name: &str) -> bool {
+        self.attachments.get(name).is_some_and(|owner| owner == node)
+    }
+
     /// Whether a Secret opens a volume that a pod on the node refers to.
     #[must_use]
     pub fn opens_volume(&self, node: &str, namespace: &str, name: &str) -> bool {
@@ -190,8 +208,7 @@ pub(super) fn uses(pod: &Value) -> HashSet<Use> {
             note("persistentvolumeclaims", &claim);
         }
     }
-    let claims = items(pod, "/spec/resourceClaims").iter().filter_map(|one| claim_of_pod(pod, one));
-    claims.for_each(|claim| note("resourceclaims", claim));
+    claims_of_pod(pod).for_each(|claim| note("resourceclaims", claim));
     note("resourceclaims", text(pod, "/status/extendedResourceClaimStatus/resourceClaimName"));
     let containers = ["/spec/containers", "/spec/initContainers", "/spec/ephemeralContainers"];
     for container in containers.iter().flat_map(|list| items(pod, list)) {

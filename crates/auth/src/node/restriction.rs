@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use api::{
     kinds::{
+        certificate_signing_request,
         pod::MIRROR,
         read::{entries, items, text},
     },
@@ -96,6 +97,7 @@ pub fn restrict(user: &User, write: &Write<'_>, index: &NodeIndex) -> Verdict {
         ("", "persistentvolumeclaims", "status") => claim_status(node, write),
         ("storage.k8s.io", "csinodes", _) => csi_node(node, write),
         ("resource.k8s.io", "resourceslices", _) => slice(node, write),
+        ("certificates.k8s.io", "certificatesigningrequests", "") => signing_request(node, write),
         _ => Ok(()),
     }
 }
@@ -118,6 +120,21 @@ fn claim_status(node: &str, write: &Write<'_>) -> Verdict {
         false => refuse(format!(
             "node {node:?} is not allowed to update fields other than status.quantity and status.conditions"
         )),
+    }
+}
+
+/// Signers that issue certificates to nodes only.
+const KUBELET_SIGNERS: [&str; 2] = ["kubernetes.io/kube-apiserver-client-kubelet", "kubernetes.io/kubelet-serving"];
+
+/// A node may not request a certificate in another node's name, from any signer.
+fn signing_request(node: &str, write: &Write<'_>) -> Verdict {
+    let (Operation::Create, Some(new)) = (write.operation, write.new) else { return Ok(()) };
+    let request = certificate_signing_request::read(new)
+        .map_err(|why| RestrictionError(format!("unable to parse csr: {why}")))?;
+    match request.name.strip_prefix("system:node:") {
+        Some(named) if named == node => Ok(()),
+        None if !KUBELET_SIGNERS.contains(&text(new, "/spec/signerName")) => Ok(()),
+        _ => refuse(format!("can only create a node CSR with CN=system:node:{node}")),
     }
 }
 

@@ -131,7 +131,7 @@ fn check_ports(slice: &Value, errors: &mut Errors) {
     let mut names = std::collections::BTreeSet::new();
     for (index, one) in all.iter().enumerate() {
         let (path, name) = (path.index(index), text(one, "/name"));
-        port::check_name(name, false, std::iter::empty(), &path.child("name"), errors);
+        port::check_name(name, false, false, &path.child("name"), errors);
         if !names.insert(name) {
             errors.duplicate(&path.child("name"), name);
         }

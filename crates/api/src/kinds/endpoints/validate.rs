@@ -34,7 +34,7 @@ fn check_subset(subset: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (index, one) in ports.iter().enumerate() {
         let path = path.index(index);
         // Names may repeat here, unlike those of a Service.
-        port::check_name(text(one, "/name"), ports.len() > 1, std::iter::empty(), &path.child("name"), errors);
+        port::check_name(text(one, "/name"), ports.len() > 1, false, &path.child("name"), errors);
         let number = one.get("port").and_then(Value::as_i64).unwrap_or_default();
         port::check_number(number, &path.child("port"), errors);
         port::check_protocol(text(one, "/protocol"), &path.child("protocol"), errors);

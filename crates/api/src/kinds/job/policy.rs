@@ -37,7 +37,7 @@ pub(super) fn failure(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     if rules.len() > RULES {
         errors.too_many(&path, rules.len(), RULES);
     }
-    for (index, rule) in rules.iter().enumerate() {
+    for (index, rule) in rules.iter().enumerate().take(RULES + 1) {
         failure_rule(spec, rule, &path.index(index), errors);
     }
 }

@@ -1,6 +1,8 @@
 //! What a Job's status may become, whoever writes it: any controller may look after a Job. Main function: [`check`].
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#delegation-of-managing-a-job-object-to-external-controller>.
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 
 use super::super::{
@@ -38,16 +40,14 @@ pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
 /// Each pod is there once.
 fn uncounted(job: &Value, errors: &mut Errors) {
     let path = STATUS.child("uncountedTerminatedPods");
-    let mut seen: Vec<&Value> = Vec::new();
+    let mut seen = HashSet::new();
     for list in ["succeeded", "failed"] {
         let path = path.child(list);
         for (index, uid) in items(job, &format!("/status/uncountedTerminatedPods/{list}")).iter().enumerate() {
             if uid == "" {
                 errors.invalid(&path.index(index), "", "must not be empty");
-            } else if seen.contains(&uid) {
+            } else if !seen.insert(uid) {
                 errors.duplicate(&path.index(index), uid.clone());
-            } else {
-                seen.push(uid);
             }
         }
     }

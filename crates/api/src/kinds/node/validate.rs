@@ -3,7 +3,7 @@
 //!
 //! Leaves out: annotations of alpha schedulers.
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use serde_json::Value;
 
@@ -79,6 +79,7 @@ fn set_ranges(new: &Value, old: &Value, errors: &mut Errors) {
 fn taints(node: &Value, errors: &mut Errors) {
     let path = METADATA.child("taints");
     let taints = items(node, "/spec/taints");
+    let mut seen = BTreeSet::new();
     for (index, taint) in taints.iter().enumerate() {
         let path = path.index(index);
         let (key, value, effect) = (text(taint, "/key"), text(taint, "/value"), text(taint, "/effect"));
@@ -94,8 +95,7 @@ fn taints(node: &Value, errors: &mut Errors) {
             known if EFFECTS.contains(&known) => {}
             other => errors.not_supported(&path.child("effect"), other, EFFECTS),
         }
-        let same = |other: &Value| text(other, "/key") == key && text(other, "/effect") == effect;
-        if taints[..index].iter().any(same) {
+        if !seen.insert((key, effect)) {
             let why = "taints must be unique by key and effect pair";
             errors.push(Wrong::Duplicate, &path, Some(taint.clone()), why);
         }

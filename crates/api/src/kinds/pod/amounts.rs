@@ -73,7 +73,9 @@ fn together<'a>(spec: &'a Value, which: &str) -> BTreeMap<&'a str, Quantity> {
             add(&mut sum, container, which);
             add(&mut sidecars, container, which);
         }
-        let mut now = sidecars.clone();
+        // Only the resources that this container names can reach a new peak.
+        let running = |(name, _)| sidecars.get(name).map(|amount: &Quantity| (name, amount.clone()));
+        let mut now: BTreeMap<&str, Quantity> = named(container, which).filter_map(running).collect();
         if text(container, "/restartPolicy") != "Always" {
             add(&mut now, container, which);
         }

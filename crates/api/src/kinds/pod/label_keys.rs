@@ -17,7 +17,9 @@ const FIELDS: &[(&str, &str)] = &[("matchLabelKeys", "In"), ("mismatchLabelKeys"
 
 /// Puts keys into selectors. Done once, when a pod is made: a second time would add them again.
 pub(super) fn merge(pod: &mut Value) {
-    let labels = pod.pointer("/metadata/labels").and_then(Value::as_object).cloned().unwrap_or_default();
+    let mut labels = pod.pointer("/metadata/labels").and_then(Value::as_object).cloned().unwrap_or_default();
+    // Validation rejects longer values later. They must not be copied once per key before that.
+    labels.retain(|_, value| value.as_str().is_some_and(|value| value.len() <= crate::names::LABEL_MAX));
     let Some(spec) = pod.get_mut("spec") else { return };
     for (list, rule) in RULES {
         let items = spec.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten();

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{
     super::{
         CREATE, PROXY_VERBS, STATUS_VERBS, Subresource,
-        read::{carry_over, child},
+        read::{carry_over, child, indexed, items, text},
     },
     TYPE,
 };
@@ -74,10 +74,9 @@ fn keep_resources(new: &mut Value, old: &Value) {
     }
     for list in ["containers", "initContainers"] {
         let Some(kept) = new.pointer_mut(&format!("/spec/{list}")).and_then(Value::as_array_mut) else { continue };
-        let asked = wanted.get(list).and_then(Value::as_array);
+        let asked = indexed(items(&wanted, &format!("/{list}")), "/name");
         for container in kept {
-            let named = asked.into_iter().flatten().find(|one| one["name"] == container["name"]);
-            let Some(named) = named else { continue };
+            let Some(named) = asked.get(text(container, "/name")).copied() else { continue };
             carry_over(container, named, "resources");
             carry_over(container, named, "resizePolicy");
         }

@@ -1,13 +1,15 @@
 //! What `kubectl get pods` prints. Main type: [`Summary`].
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/> and kubectl's output.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::super::{
     Column,
     columns::{AGE, NAME, NONE, age},
-    read::{is_true, items, text},
+    read::{indexed, is_true, items, text},
 };
 use crate::{condition, meta};
 
@@ -87,8 +89,10 @@ impl Summary {
     /// Looks at init containers up to the first that has not done its part. Restarts of all of them, and of sidecars alone.
     fn initialize(&mut self, pod: &Value, init: &[Value]) -> (Restarts, Restarts) {
         let (mut all, mut of_sidecars) = (Restarts::default(), Restarts::default());
+        let sidecars: BTreeSet<&str> =
+            init.iter().filter(|one| is_sidecar(one)).map(|one| text(one, "/name")).collect();
         for (index, status) in items(pod, "/status/initContainerStatuses").iter().enumerate() {
-            let sidecar = init.iter().any(|one| text(one, "/name") == text(status, "/name") && is_sidecar(one));
+            let sidecar = sidecars.contains(text(status, "/name"));
             all.add(status);
             if sidecar {
                 of_sidecars.add(status);
@@ -181,6 +185,8 @@ fn end_reason(ended: &Value) -> String {
 
 fn gates(pod: &Value) -> String {
     let gates = items(pod, "/spec/readinessGates");
-    let open = gates.iter().filter(|gate| condition::holds(pod, text(gate, "/conditionType"))).count();
+    let conditions = indexed(items(pod, "/status/conditions"), "/type");
+    let found = gates.iter().filter_map(|gate| conditions.get(text(gate, "/conditionType")));
+    let open = found.filter(|condition| text(condition, "/status") == "True").count();
     if gates.is_empty() { NONE.to_owned() } else { format!("{open}/{}", gates.len()) }
 }

@@ -2,10 +2,12 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/#pod-update-and-replacement>,
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/resize-container-resources/>.
 
+use std::collections::HashSet;
+
 use serde_json::{Value, json};
 
 use super::{
-    super::read::{items, text},
+    super::read::{indexed, items, text, texts},
     validate,
 };
 use crate::{
@@ -109,17 +111,18 @@ fn tolerations(new: &Value, old: &Value, errors: &mut Errors) {
         plain.as_object_mut().map(|fields| fields.remove("tolerationSeconds"));
         plain
     };
-    let kept = |old: &Value| list.iter().any(|new| without_time(new) == without_time(old));
+    let now: HashSet<Value> = list.iter().map(without_time).collect();
+    let kept = |old: &Value| now.contains(&without_time(old));
     if !items(old, "/spec/tolerations").iter().all(kept) {
         errors.forbidden(&path, "existing toleration can not be modified except its tolerationSeconds");
     }
 }
 
 fn gates(new: &Value, old: &Value, errors: &mut Errors) {
-    let (path, before) = (SPEC.child("schedulingGates"), items(old, "/spec/schedulingGates"));
+    let (path, before) = (SPEC.child("schedulingGates"), texts(items(old, "/spec/schedulingGates"), "/name"));
     for (index, gate) in items(new, "/spec/schedulingGates").iter().enumerate() {
         let name = text(gate, "/name");
-        if !before.iter().any(|known| text(known, "/name") == name) {
+        if !before.contains(name) {
             let why = format!("only deletion is allowed, but found new scheduling gate '{name}'");
             errors.forbidden(&path.index(index).child("name"), why);
         }
@@ -208,10 +211,10 @@ fn ephemeral(new: &Value, old: &Value, errors: &mut Errors) {
         errors.0.clear();
         return errors.forbidden(&Path::new(""), "static pods do not support ephemeral containers");
     }
-    let (path, list) = (SPEC.child("ephemeralContainers"), items(new, "/spec/ephemeralContainers"));
+    let (path, list) = (SPEC.child("ephemeralContainers"), indexed(items(new, "/spec/ephemeralContainers"), "/name"));
     for before in items(old, "/spec/ephemeralContainers") {
         let name = gotext::quote(text(before, "/name"));
-        match list.iter().find(|one| text(one, "/name") == text(before, "/name")) {
+        match list.get(text(before, "/name")).copied() {
             None => errors.forbidden(&path, format!("existing ephemeral containers {name} may not be removed\n")),
             Some(now) if now != before => {
                 let told = difference(before, now);
@@ -235,6 +238,9 @@ pub(in crate::kinds) fn difference(old: &Value, new: &Value) -> String {
 
 /// Depth is bounded by the parser.
 fn compare(old: &Value, new: &Value, place: &mut String, lines: &mut Vec<String>) {
+    if lines.len() > 2 * DIFFERENCES_MAX {
+        return;
+    }
     let length = place.len();
     match (old, new) {
         (Value::Object(left), Value::Object(right)) => {

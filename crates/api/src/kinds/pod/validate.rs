@@ -4,6 +4,8 @@
 //! Its parts: `container` (all three sorts), `env`, `mount`, `probe`, `remote`, `resources`, `scheduling`, `security`, `volume`,
 //! `words`. Leaves out what a Windows pod may not have, and deprecated annotations for seccomp and AppArmor.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::Value;
 
 use super::super::read::{entries, is_true, items, text};
@@ -34,7 +36,9 @@ struct Scope<'a> {
     /// The pod around it; none in a template.
     pod: Option<&'a Value>,
     /// Sound volumes.
-    volumes: Vec<&'a Value>,
+    volumes: BTreeMap<&'a str, &'a Value>,
+    /// The names in `resourceClaims`.
+    claims: BTreeSet<&'a str>,
     /// Seconds its containers have to end.
     grace: Option<i64>,
 }
@@ -123,8 +127,8 @@ pub(super) fn spec(spec: &Value, pod: Option<&Value>, path: &Path<'_>, errors: &
         errors.required(&path.child("terminationGracePeriodSeconds"), "");
     }
     let volumes = volume::all(spec, pod, &path.child("volumes"), errors);
-    resources::pod_claims(spec, &path.child("resourceClaims"), errors);
-    let scope = Scope { spec, pod, volumes, grace };
+    let claims = resources::pod_claims(spec, &path.child("resourceClaims"), errors);
+    let scope = Scope { spec, pod, volumes, claims, grace };
     container::all(&scope, path, errors);
     resources::of_pod(spec, &path.child("resources"), errors);
     host_ports(&scope, path, errors);
@@ -271,10 +275,11 @@ fn gates(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
         words::qualified(text(gate, "/conditionType"), &list.index(index).child("conditionType"), errors);
     }
     let (list, gates) = (path.child("schedulingGates"), items(spec, "/schedulingGates"));
+    let mut seen = BTreeSet::new();
     for (index, gate) in gates.iter().enumerate() {
         let name = text(gate, "/name");
         words::qualified(name, &list.index(index), errors);
-        if gates[..index].iter().any(|other| text(other, "/name") == name) {
+        if !seen.insert(name) {
             errors.duplicate(&list.index(index), name);
         }
     }

@@ -1,6 +1,8 @@
 //! What is let pass and yet is hardly meant. Main functions: [`pod`], [`template`]; the words and their order are upstream's. Spec:
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#warnings>.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::super::read::{entries, items, text};
@@ -8,6 +10,9 @@ use crate::{address, field::Path, meta, names, quantity::Quantity};
 
 mod containers;
 mod volumes;
+
+/// Warnings about one pod or template. Those about pairs of items would otherwise be quadratic in number.
+const WARNINGS_MAX: usize = 100;
 
 /// Labels of nodes that have other names now.
 pub(in crate::kinds) const RENAMED: &[(&str, &str, &str)] = &[
@@ -104,6 +109,7 @@ impl Place {
             let odd = address::odd(text(alias, "/ip"));
             told.extend(odd.map(|why| format!("{path}.hostAliases[{index}].ip: {why}")));
         }
+        told.truncate(WARNINGS_MAX);
     }
 
     fn of_annotation(&self, name: &str, why: &str) -> String {
@@ -165,9 +171,10 @@ fn no_selector(term: &Value, at: &str, told: &mut Vec<String>) {
 fn twice(spec: &Value, path: &str, (list, field): (&str, &str), told: &mut Vec<String>) {
     let all = items(spec, &format!("/{list}"));
     let value = |one: &Value| one.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let mut seen = BTreeSet::new();
     for (index, one) in all.iter().enumerate() {
         let value_here = value(one);
-        if all[..index].iter().any(|other| value(other) == value_here) {
+        if !seen.insert(value_here.clone()) {
             told.push(format!("{path}.{list}[{index}].{field}: duplicate {field} {value_here:?}"));
         }
     }

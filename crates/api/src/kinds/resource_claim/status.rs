@@ -78,7 +78,7 @@ fn users(new: &Value, old: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
     if new.pointer("/status/allocation").is_none() {
         errors.forbidden(path, "may not be specified when `allocated` is not set");
-    } else if meta::is_being_deleted(new) && all.iter().any(|one| !before.contains(one)) {
+    } else if meta::is_being_deleted(new) && all.iter().take(USERS_MAX).any(|one| !before.contains(one)) {
         errors.forbidden(
             path,
             "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set",

@@ -3,6 +3,8 @@
 //!
 //! Runs before addresses and ports are given, so none of those is missed here.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::{
@@ -111,10 +113,11 @@ fn check_external_name(service: &Value, errors: &mut Errors) {
 
 fn check_ports(service: &Value, errors: &mut Errors) {
     let (path, all) = (SPEC.child("ports"), ports(service));
+    let mut seen = BTreeSet::new();
     for (index, one) in all.iter().enumerate() {
         let path = path.index(index);
-        let earlier = all[..index].iter().map(|port| text(port, "/name"));
-        port::check_name(text(one, "/name"), all.len() > 1, earlier, &path.child("name"), errors);
+        let name = text(one, "/name");
+        port::check_name(name, all.len() > 1, !seen.insert(name), &path.child("name"), errors);
         port::check_number(number(one, "port"), &path.child("port"), errors);
         port::check_protocol(text(one, "/protocol"), &path.child("protocol"), errors);
         port::check_number_or_name(one.get("targetPort"), &path.child("targetPort"), errors);
@@ -168,15 +171,13 @@ fn check_external_ips(service: &Value, errors: &mut Errors) {
 
 fn check_node_ports(service: &Value, errors: &mut Errors) {
     let (path, all) = (SPEC.child("ports"), ports(service));
+    let mut seen = BTreeSet::new();
     for (index, one) in all.iter().enumerate().filter(|(_, one)| number(one, "nodePort") != 0) {
         if service_type(service) == "ClusterIP" {
             let path = path.index(index);
             errors.forbidden(&path.child("nodePort"), "may not be used when `type` is 'ClusterIP'");
         }
-        let same = |other: &Value| {
-            number(other, "nodePort") == number(one, "nodePort") && text(other, "/protocol") == text(one, "/protocol")
-        };
-        if all[..index].iter().any(same) {
+        if !seen.insert((number(one, "nodePort"), text(one, "/protocol"))) {
             errors.duplicate(&path.index(index).child("nodePort"), number(one, "nodePort"));
         }
     }
@@ -184,9 +185,10 @@ fn check_node_ports(service: &Value, errors: &mut Errors) {
 
 fn check_duplicate_ports(service: &Value, errors: &mut Errors) {
     let (path, all) = (SPEC.child("ports"), ports(service));
+    let mut seen = BTreeSet::new();
     let key = |port: &Value| (number(port, "port"), text(port, "/protocol").to_owned());
     for (index, one) in all.iter().enumerate() {
-        if all[..index].iter().any(|other| key(other) == key(one)) {
+        if !seen.insert(key(one)) {
             let (number, protocol) = key(one);
             let shown = json!({
                 "AppProtocol": null, "Name": "", "NodePort": 0, "Port": number, "Protocol": protocol, "TargetPort": 0,

@@ -1,7 +1,7 @@
 //! What a StatefulSet may be, and become. Main functions: [`whole`], [`update`], [`part`].
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/>; paths and words are upstream's.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -112,7 +112,8 @@ fn with_claims(object: &Value) -> Cow<'_, Value> {
     if claims.is_empty() {
         return Cow::Borrowed(object);
     }
-    let named = |volume: &Value| claims.iter().any(|claim| meta::name(claim) == text(volume, "/name"));
+    let names: BTreeSet<&str> = claims.iter().map(meta::name).collect();
+    let named = |volume: &Value| names.contains(text(volume, "/name"));
     let own = items(object, "/spec/template/spec/volumes").iter().filter(|volume| !named(volume)).cloned();
     let claimed = claims.iter().map(|claim| {
         let name = meta::name(claim);

@@ -65,16 +65,15 @@ type Term<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 /// Terms that are all other, and say something.
 fn topologies(terms: &[Value], path: &Path<'_>, errors: &mut Errors) {
-    let mut seen: Vec<Term<'_>> = Vec::new();
+    let mut seen = BTreeSet::new();
     for (index, one) in terms.iter().enumerate() {
         let path = path.index(index);
         let path = path.child("matchLabelExpressions");
         let term = term(one, &path, errors);
         // Upstream says the same of one that is empty as of one that was there before.
-        if term.is_empty() || seen.contains(&term) {
+        if term.is_empty() || !seen.insert(term) {
             errors.duplicate(&path, "");
         }
-        seen.push(term);
     }
 }
 

@@ -1,9 +1,11 @@
 //! What a pod's status may become. Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 
 use super::super::{
-    super::read::{items, text},
+    super::read::{indexed, items, text},
     validate,
 };
 use crate::field::{Errors, Path};
@@ -53,15 +55,16 @@ fn restarts(new: &Value, old: &Value, list: &str, policy: &str, errors: &mut Err
     if policy == "Always" || (list != "ephemeralContainerStatuses" && restarts_all(old)) {
         return;
     }
+    let containers = if list == "initContainerStatuses" { "/spec/initContainers" } else { "/spec/containers" };
+    let (containers, statuses) = (indexed(items(old, containers), "/name"), indexed(items(new, &pointer), "/name"));
     for (index, before) in items(old, &pointer).iter().enumerate() {
         let Some(ended) = before.pointer("/state/terminated") else { continue };
         let failed = ended.get("exitCode").and_then(Value::as_i64).unwrap_or_default() != 0;
-        if (failed && policy == "OnFailure") || restarts_itself(old, list, text(before, "/name")) {
+        let name = text(before, "/name");
+        if (failed && policy == "OnFailure") || containers.get(name).copied().is_some_and(restarts_itself) {
             continue;
         }
-        let same = |now: &&Value| text(now, "/name") == text(before, "/name");
-        let now = items(new, &pointer).iter().find(same);
-        if now.is_some_and(|now| now.pointer("/state/terminated").is_none()) {
+        if statuses.get(name).is_some_and(|now| now.pointer("/state/terminated").is_none()) {
             errors.forbidden(&path.index(index).child("state"), "may not be transitioned to non-terminated state");
         }
     }
@@ -75,12 +78,9 @@ fn restarts_all(pod: &Value) -> bool {
 }
 
 /// A container with a restart policy or rules of its own.
-fn restarts_itself(pod: &Value, list: &str, name: &str) -> bool {
-    let containers = if list == "initContainerStatuses" { "/spec/initContainers" } else { "/spec/containers" };
-    let own = items(pod, containers).iter().find(|one| text(one, "/name") == name);
-    own.is_some_and(|own| {
-        matches!(text(own, "/restartPolicy"), "Always" | "OnFailure") || !items(own, "/restartPolicyRules").is_empty()
-    })
+fn restarts_itself(container: &Value) -> bool {
+    matches!(text(container, "/restartPolicy"), "Always" | "OnFailure")
+        || !items(container, "/restartPolicyRules").is_empty()
 }
 
 /// One address of each family at most, and the single one first.
@@ -91,9 +91,10 @@ fn addresses(new: &Value, errors: &mut Errors) {
         if single == "hostIP" && text(new, "/status/hostIP") != first {
             errors.invalid(&path.index(0).child("ip"), first, "must be equal to `hostIP`");
         }
+        let mut seen = HashSet::new();
         for (index, one) in all.iter().enumerate() {
             validate::address(text(one, "/ip"), &path.index(index), errors);
-            if all[..index].contains(one) {
+            if !seen.insert(one) {
                 errors.duplicate(&path.index(index), one.clone());
             }
         }

@@ -153,7 +153,7 @@ fn common(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors: &mut Er
     mount::mounts(scope, container, &path.child("volumeMounts"), errors);
     mount::devices(scope, container, &path.child("volumeDevices"), errors);
     choice(text(container, "/imagePullPolicy"), PULL_POLICIES, &path.child("imagePullPolicy"), errors);
-    resources::of_container(scope.spec, container, &path.child("resources"), errors);
+    resources::of_container(&scope.claims, container, &path.child("resources"), errors);
     resources::resize_policy(scope.spec, container, &path.child("resizePolicy"), errors);
     security::of_container(scope.spec, container, &path.child("securityContext"), errors);
 }

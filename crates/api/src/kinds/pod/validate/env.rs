@@ -5,7 +5,7 @@
 use serde_json::Value;
 
 use super::{
-    super::super::read::{items, text},
+    super::super::read::{indexed, items, text},
     words::{all, label, present, qualified, subdomain, unreserved},
 };
 use crate::{
@@ -160,6 +160,7 @@ fn file_ref(source: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 /// Files that variables come from are in volumes that containers can write to.
 pub(super) fn file_volumes(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
+    let volumes = indexed(items(spec, "/volumes"), "/name");
     for list in ["initContainers", "containers", "ephemeralContainers"] {
         let path = path.child(list);
         for (index, container) in items(spec, &format!("/{list}")).iter().enumerate() {
@@ -170,8 +171,7 @@ pub(super) fn file_volumes(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
                 let path = path.index(index);
                 let (path, name) = (path.child("valueFrom"), text(from, "/volumeName"));
                 let path = path.child("fileKeyRef");
-                let volume = items(spec, "/volumes").iter().find(|one| text(one, "/name") == name);
-                match volume.map(|one| one.get("emptyDir").is_some()) {
+                match volumes.get(name).map(|one| one.get("emptyDir").is_some()) {
                     Some(true) => {}
                     Some(false) => {
                         errors.invalid(&path.child("volumeName"), name, "referenced volume must be of type emptyDir");

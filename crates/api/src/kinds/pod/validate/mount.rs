@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{
-    super::super::read::{is_true, items, text},
+    super::super::read::{is_true, items, text, texts},
     Scope,
     words::{descending, optional, present},
 };
@@ -20,31 +20,28 @@ const RECURSIVE: &[&str] = &["Disabled", "Enabled", "IfPossible"];
 pub(super) fn mounts(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let mut places = BTreeSet::new();
     let devices = items(container, "/volumeDevices");
+    let (device_names, device_paths) = (texts(devices, "/name"), texts(devices, "/devicePath"));
     for (index, mount) in items(container, "/volumeMounts").iter().enumerate() {
         let (list, path) = (path, path.index(index));
         let (name, place) = (text(mount, "/name"), text(mount, "/mountPath"));
         present(name, &path.child("name"), errors);
-        if volume(scope, name).is_none() {
+        if !scope.volumes.contains_key(name) {
             errors.not_found(&path.child("name"), name);
         }
         present(place, &path.child("mountPath"), errors);
         if !places.insert(place) {
             errors.invalid(&path.child("mountPath"), place, "must be unique");
         }
-        if devices.iter().any(|device| text(device, "/name") == name) {
+        if device_names.contains(name) {
             errors.invalid(&path.child("name"), name, "must not already exist in volumeDevices");
         }
-        if devices.iter().any(|device| text(device, "/devicePath") == place) {
+        if device_paths.contains(place) {
             errors.invalid(&path.child("mountPath"), place, "must not already exist as a path in volumeDevices");
         }
         // Upstream leaves the index out of the paths below.
         sub_path(mount, list, &path, errors);
         propagation(mount, container, list, errors);
     }
-}
-
-fn volume<'a>(scope: &Scope<'a>, name: &str) -> Option<&'a Value> {
-    scope.volumes.iter().find(|volume| text(volume, "/name") == name).copied()
 }
 
 fn sub_path(mount: &Value, list: &Path<'_>, path: &Path<'_>, errors: &mut Errors) {
@@ -83,15 +80,16 @@ fn propagation(mount: &Value, container: &Value, list: &Path<'_>, errors: &mut E
 pub(super) fn devices(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let mounts = items(container, "/volumeMounts");
     let devices = items(container, "/volumeDevices");
+    let (mount_names, mount_paths) = (texts(mounts, "/name"), texts(mounts, "/mountPath"));
+    let (mut names, mut places) = (BTreeSet::new(), BTreeSet::new());
     for (index, device) in devices.iter().enumerate() {
         let path = path.index(index);
         let (name, place) = (text(device, "/name"), text(device, "/devicePath"));
-        let earlier = |field: &str, value: &str| devices[..index].iter().any(|other| text(other, field) == value);
         present(name, &path.child("name"), errors);
-        if !name.is_empty() && earlier("/name", name) {
+        if !name.is_empty() && !names.insert(name) {
             errors.invalid(&path.child("name"), name, "must be unique");
         }
-        match volume(scope, name) {
+        match scope.volumes.get(name) {
             Some(volume) if volume.get("persistentVolumeClaim").or_else(|| volume.get("ephemeral")).is_none() => {
                 let why = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode";
                 errors.invalid(&path.child("name"), name, why);
@@ -100,16 +98,16 @@ pub(super) fn devices(scope: &Scope<'_>, container: &Value, path: &Path<'_>, err
             None => errors.not_found(&path.child("name"), name),
         }
         present(place, &path.child("devicePath"), errors);
-        if earlier("/devicePath", place) {
+        if !places.insert(place) {
             errors.invalid(&path.child("devicePath"), place, "must be unique");
         }
         if place.split('/').any(|step| step == "..") {
             errors.invalid(&path.child("devicePath"), place, "can not contain backsteps ('..')");
         }
-        if mounts.iter().any(|mount| text(mount, "/name") == name) {
+        if mount_names.contains(name) {
             errors.invalid(&path.child("name"), name, "must not already exist in volumeMounts");
         }
-        if mounts.iter().any(|mount| text(mount, "/mountPath") == place) {
+        if mount_paths.contains(place) {
             errors.invalid(&path.child("devicePath"), place, "must not already exist as a path in volumeMounts");
         }
     }

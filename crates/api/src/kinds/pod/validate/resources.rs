@@ -2,6 +2,8 @@
 //! <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/> and
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::Value;
 
 use super::{
@@ -55,10 +57,10 @@ const HUGE_PAGES: &str = "hugepages-";
 pub(in crate::kinds) type NameCheck = fn(&str, &Path<'_>, &mut Errors);
 
 /// `resources` of a container.
-pub(super) fn of_container(spec: &Value, container: &Value, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn of_container(pod_claims: &BTreeSet<&str>, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(resources) = container.get("resources") {
         requirements(resources, container_name, path, errors);
-        claims(spec, resources, &path.child("claims"), errors);
+        claims(pod_claims, resources, &path.child("claims"), errors);
     }
 }
 
@@ -233,13 +235,15 @@ fn consistent(spec: &Value, resources: &Value, path: &Path<'_>, errors: &mut Err
 }
 
 /// `resourceClaims` of the pod.
-pub(super) fn pod_claims(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
+/// Returns the names of the claims.
+pub(super) fn pod_claims<'a>(spec: &'a Value, path: &Path<'_>, errors: &mut Errors) -> BTreeSet<&'a str> {
+    let mut seen = BTreeSet::new();
     let claims = items(spec, "/resourceClaims");
     for (index, claim) in claims.iter().enumerate() {
         let (path, name) = (path.index(index), text(claim, "/name"));
         match name {
             "" => errors.required(&path.child("name"), ""),
-            _ if claims[..index].iter().any(|other| text(other, "/name") == name) => {
+            _ if !seen.insert(name) => {
                 errors.duplicate(&path.child("name"), name);
             }
             _ => label(name, &path.child("name"), errors),
@@ -259,10 +263,12 @@ pub(super) fn pod_claims(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
         }
         given.for_each(|(source, name)| words::subdomain(name, &path.child(source), errors));
     }
+    seen
 }
 
 /// `claims` of a container: each once, and one of the pod's.
-fn claims(spec: &Value, resources: &Value, path: &Path<'_>, errors: &mut Errors) {
+fn claims(known: &BTreeSet<&str>, resources: &Value, path: &Path<'_>, errors: &mut Errors) {
+    let mut requests: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let claims = items(resources, "/claims");
     for (index, claim) in claims.iter().enumerate() {
         let (path, name, request) = (path.index(index), text(claim, "/name"), text(claim, "/request"));
@@ -273,16 +279,14 @@ fn claims(spec: &Value, resources: &Value, path: &Path<'_>, errors: &mut Errors)
         if !request.is_empty() {
             label(request, &path.child("request"), errors);
         }
-        let overlaps = |other: &&Value| {
-            let known = text(other, "/request");
-            text(other, "/name") == name && (known.is_empty() || request.is_empty() || known == request)
-        };
-        if claims[..index].iter().any(|other| overlaps(&other)) {
+        // An empty request stands for all requests of the claim.
+        let earlier = requests.entry(name).or_default();
+        let overlaps = earlier.contains("") || (request.is_empty() && !earlier.is_empty());
+        if !earlier.insert(request) || overlaps {
             errors.duplicate(&path, if request.is_empty() { name.to_owned() } else { format!("{name}/{request}") });
         }
-        let mut known: Vec<&str> = items(spec, "/resourceClaims").iter().map(|one| text(one, "/name")).collect();
-        if !known.contains(&name) {
-            known.sort_unstable();
+        if !known.contains(name) && !errors.is_full() {
+            let known: Vec<&str> = known.iter().copied().collect();
             let list = if known.is_empty() { " which is empty".to_owned() } else { format!(": {}", known.join(", ")) };
             let why = format!("must be one of the names in pod.spec.resourceClaims{list}");
             errors.push(Kind::NotFound, &path, Some(name.into()), why);
@@ -293,9 +297,10 @@ fn claims(spec: &Value, resources: &Value, path: &Path<'_>, errors: &mut Errors)
 /// `resizePolicy` of a container.
 pub(super) fn resize_policy(spec: &Value, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let policies = items(container, "/resizePolicy");
+    let mut seen = BTreeSet::new();
     for (index, policy) in policies.iter().enumerate() {
         let (name, restart) = (text(policy, "/resourceName"), text(policy, "/restartPolicy"));
-        if policies[..index].iter().any(|other| text(other, "/resourceName") == name) {
+        if !seen.insert(name) {
             errors.duplicate(&path.index(index), name);
         }
         words::choice(name, COMPUTE, path, errors);

@@ -2,6 +2,8 @@
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/>,
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/>.
 
+use std::collections::{BTreeMap, HashSet};
+
 use serde_json::Value;
 
 use super::{
@@ -194,32 +196,39 @@ fn keys(term: &Value, path: &Path<'_>, errors: &mut Errors) {
             qualified(key.as_str().unwrap_or_default(), &path.index(index), errors);
         }
     }
+    let selected = selected(term);
     for (index, key) in items(term, "/matchLabelKeys").iter().enumerate() {
         // Once for the key itself, which a new pod's selector has been given.
-        if selected(term, key.as_str().unwrap_or_default()) > 1 {
+        if selected.get(key.as_str().unwrap_or_default()).is_some_and(|times| *times > 1) {
             errors.invalid(&path.index(index), key.clone(), "exists in both matchLabelKeys and labelSelector");
         }
     }
-    let (mismatched, path) = (items(term, "/mismatchLabelKeys"), path.child("matchLabelKeys"));
+    let mismatched: HashSet<&Value> = items(term, "/mismatchLabelKeys").iter().collect();
+    let path = path.child("matchLabelKeys");
     for (index, key) in items(term, "/matchLabelKeys").iter().enumerate().filter(|(_, key)| mismatched.contains(key)) {
         errors.invalid(&path.index(index), key.clone(), "exists in both matchLabelKeys and mismatchLabelKeys");
     }
 }
 
-/// How often a rule's selector names a label.
-fn selected(rule: &Value, key: &str) -> usize {
-    let named = rule.pointer("/labelSelector/matchLabels").is_some_and(|labels| labels.get(key).is_some());
-    let expressions = items(rule, "/labelSelector/matchExpressions");
-    usize::from(named) + expressions.iter().filter(|one| text(one, "/key") == key).count()
+/// How often a rule's selector names each label.
+fn selected(rule: &Value) -> BTreeMap<&str, usize> {
+    let labels = rule.pointer("/labelSelector/matchLabels").and_then(Value::as_object).into_iter().flatten();
+    let mut times: BTreeMap<&str, usize> = labels.map(|(key, _)| (key.as_str(), 1)).collect();
+    for expression in items(rule, "/labelSelector/matchExpressions") {
+        *times.entry(text(expression, "/key")).or_default() += 1;
+    }
+    times
 }
 
 /// `topologySpreadConstraints`; `of_pod`: their keys have been put into the selectors.
 pub(super) fn spread(spec: &Value, of_pod: bool, path: &Path<'_>, errors: &mut Errors) {
     let constraints = items(spec, "/topologySpreadConstraints");
+    let id = |constraint| (text(constraint, "/topologyKey"), text(constraint, "/whenUnsatisfiable"));
+    let last: BTreeMap<_, usize> = constraints.iter().map(id).zip(0..).collect();
     for (index, constraint) in constraints.iter().enumerate() {
         let path = path.index(index);
         let number = |field: &str| constraint.get(field).and_then(Value::as_i64);
-        let (key, action) = (text(constraint, "/topologyKey"), text(constraint, "/whenUnsatisfiable"));
+        let (key, action) = id(constraint);
         if let Some(skew) = Some(number("maxSkew").unwrap_or_default()).filter(|skew| *skew <= 0) {
             errors.invalid(&path.child("maxSkew"), skew, "must be greater than zero");
         }
@@ -229,8 +238,7 @@ pub(super) fn spread(spec: &Value, of_pod: bool, path: &Path<'_>, errors: &mut E
         if !matches!(action, "DoNotSchedule" | "ScheduleAnyway") {
             errors.not_supported(&path.child("whenUnsatisfiable"), action, &["DoNotSchedule", "ScheduleAnyway"]);
         }
-        let same = |other: &Value| text(other, "/topologyKey") == key && text(other, "/whenUnsatisfiable") == action;
-        if constraints[index + 1..].iter().any(same) {
+        if last[&(key, action)] > index {
             errors.duplicate(&path.child("{topologyKey, whenUnsatisfiable}"), format!("{{{key}, {action}}}"));
         }
         min_domains(number("minDomains"), action, &path.child("minDomains"), errors);
@@ -260,10 +268,11 @@ fn spread_keys(constraint: &Value, given: usize, path: &Path<'_>, errors: &mut E
     if !keys.is_empty() && constraint.get("labelSelector").is_none() {
         errors.forbidden(path, "must not be specified when labelSelector is not set");
     }
+    let selected = selected(constraint);
     for (index, key) in keys.iter().enumerate() {
         let key = key.as_str().unwrap_or_default();
         qualified(key, &path.index(index), errors);
-        if selected(constraint, key) > given {
+        if selected.get(key).is_some_and(|times| *times > given) {
             errors.invalid(&path.index(index), key, "exists in both matchLabelKeys and labelSelector");
         }
     }

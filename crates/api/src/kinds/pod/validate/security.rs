@@ -1,6 +1,8 @@
 //! As whom and with what rights containers run. Spec:
 //! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#security-context>.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::{
@@ -126,6 +128,7 @@ fn app_armor(context: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 fn sysctls(spec: &Value, context: &Value, path: &Path<'_>, errors: &mut Errors) {
     let sysctls = items(context, "/sysctls");
+    let mut seen = BTreeSet::new();
     for (index, sysctl) in sysctls.iter().enumerate() {
         let (path, name) = (path.index(index), text(sysctl, "/name"));
         let path = path.child("name");
@@ -134,7 +137,7 @@ fn sysctls(spec: &Value, context: &Value, path: &Path<'_>, errors: &mut Errors) 
         } else if !is_sysctl(name) {
             const FORMAT: &str = r"^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$";
             errors.invalid(&path, name, format!("must have at most {SYSCTL_MAX} characters and match regex {FORMAT}"));
-        } else if sysctls[..index].iter().any(|other| text(other, "/name") == name) {
+        } else if !seen.insert(name) {
             errors.duplicate(&path, name);
         }
         let dotted = name.replace('/', ".");

@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/volume/>.
 //! Those that are somewhere else are in `remote`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -67,8 +67,15 @@ const TOKEN_SECONDS_MIN: i64 = 10 * 60;
 const TOKEN_SECONDS_MAX: i64 = 1 << 32;
 
 /// Checks all volumes; returns the sound ones, which alone may be mounted.
-pub(super) fn all<'a>(spec: &'a Value, pod: Option<&'a Value>, path: &Path<'_>, errors: &mut Errors) -> Vec<&'a Value> {
-    let (mut sound, volumes): (Vec<&Value>, _) = (Vec::new(), items(spec, "/volumes"));
+pub(super) fn all<'a>(
+    spec: &'a Value,
+    pod: Option<&'a Value>,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) -> BTreeMap<&'a str, &'a Value> {
+    let (mut sound, volumes) = (BTreeMap::new(), items(spec, "/volumes"));
+    let ephemeral = volumes.iter().filter(|volume| volume.get("ephemeral").is_some());
+    let ephemeral: BTreeSet<&str> = ephemeral.map(|volume| text(volume, "/name")).collect();
     for (index, volume) in volumes.iter().enumerate() {
         let (path, before, name) = (path.index(index), errors.0.len(), text(volume, "/name"));
         source(volume, pod, &path, errors);
@@ -76,22 +83,29 @@ pub(super) fn all<'a>(spec: &'a Value, pod: Option<&'a Value>, path: &Path<'_>, 
             "" => errors.required(&path.child("name"), ""),
             name => label(name, &path.child("name"), errors),
         }
-        if sound.iter().any(|other| text(other, "/name") == name) {
+        if sound.contains_key(name) {
             errors.duplicate(&path.child("name"), name);
         }
         if errors.0.len() == before {
-            sound.push(volume);
+            sound.insert(name, volume);
         }
-        claims_of_others(volume, volumes, pod, &path, errors);
+        claims_of_others(volume, &ephemeral, pod, &path, errors);
     }
     sound
 }
 
 /// A claim that is made for a volume of this pod is not for another one to use.
-fn claims_of_others(volume: &Value, all: &[Value], pod: Option<&Value>, path: &Path<'_>, errors: &mut Errors) {
+fn claims_of_others(
+    volume: &Value,
+    ephemeral: &BTreeSet<&str>,
+    pod: Option<&Value>,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) {
     let (Some(pod), claim) = (pod.map(meta::name), text(volume, "/persistentVolumeClaim/claimName")) else { return };
-    let made = |other: &Value| other.get("ephemeral").is_some() && ephemeral_claim(pod, text(other, "/name")) == claim;
-    if !pod.is_empty() && all.iter().any(made) {
+    // The claim of an ephemeral volume is called `<pod>-<volume>`.
+    let made_for = claim.strip_prefix(pod).and_then(|rest| rest.strip_prefix('-'));
+    if !pod.is_empty() && made_for.is_some_and(|name| ephemeral.contains(name)) {
         let why = "must not reference a PVC that gets created for an ephemeral volume";
         errors.invalid(&path.child("persistentVolumeClaim").child("claimName"), claim, why);
     }
@@ -108,7 +122,7 @@ fn source(volume: &Value, pod: Option<&Value>, path: &Path<'_>, errors: &mut Err
     if let Some(why) = volume.get("iscsi").and_then(|source| remote::portal_too_long(source, name)) {
         errors.invalid(&path.child("name"), name, why);
     }
-    if volume.get("ephemeral").is_some() && !pod.is_empty() && !name.is_empty() {
+    if volume.get("ephemeral").is_some() && !pod.is_empty() && !name.is_empty() && !errors.is_full() {
         let claim = ephemeral_claim(pod, name);
         for message in crate::names::dns1123_subdomain(&claim) {
             errors.invalid(&path.child("name"), name, format!("PVC name {claim:?}: {message}"));

@@ -1,8 +1,10 @@
 //! What containers say twice, in vain or ambiguously. Main function: [`tell`].
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::Value;
 
-use super::{Place, SECCOMP_GONE, fractions};
+use super::{Place, SECCOMP_GONE, WARNINGS_MAX, fractions};
 use crate::{
     kinds::read::{items, text},
     meta,
@@ -22,8 +24,11 @@ pub(super) fn tell(place: &Place, pod: &Value, spec: &Value, told: &mut Vec<Stri
         items(spec, &format!("/{list}")).iter().enumerate().map(one)
     });
     let all: Vec<(String, &Value)> = all.collect();
+    let mut names = BTreeSet::new();
     for (path, container) in &all {
-        annotations(place, pod, spec, container, told);
+        if names.insert(text(container, "/name")) {
+            annotations(place, pod, spec, container, told);
+        }
         if let Some(resources) = container.get("resources") {
             fractions(resources, "limits", &format!("{path}.resources"), told);
             fractions(resources, "requests", &format!("{path}.resources"), told);
@@ -35,14 +40,38 @@ pub(super) fn tell(place: &Place, pod: &Value, spec: &Value, told: &mut Vec<Stri
         items(container, "/ports").iter().enumerate().map(one)
     });
     let ports: Vec<Port<'_>> = ports.collect();
-    for (index, port) in ports.iter().enumerate() {
-        port.tell(&ports[..index], told);
-    }
-    for (index, port) in ports.iter().enumerate().filter(|(_, port)| !port.text("name").is_empty()) {
+    port_conflicts(&ports, told);
+    let mut named = BTreeMap::new();
+    for port in ports.iter().filter(|port| !port.text("name").is_empty()) {
         let name = port.text("name");
-        if let Some(Port { at, .. }) = ports[..index].iter().find(|other| other.text("name") == name) {
+        let at = *named.entry(name).or_insert(&port.at);
+        if *at != port.at {
             let why = format!("services and probes that select ports by name will use {at}");
             told.push(format!("{}: duplicate port name {name:?} with {at}, {why}", port.at));
+        }
+    }
+}
+
+/// Compares each port with the earlier ports that it conflicts with, and with no others.
+fn port_conflicts(ports: &[Port<'_>], told: &mut Vec<String>) {
+    // By container port and protocol, then by host port and host IP, where `None` stands for any.
+    let mut earlier: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    for (index, port) in ports.iter().enumerate() {
+        if told.len() >= WARNINGS_MAX {
+            return;
+        }
+        let (id, host, ip) =
+            ((port.number("containerPort"), port.protocol()), port.number("hostPort"), port.text("hostIP"));
+        let conflicting = match (host, ip) {
+            (0, _) => vec![(id, None, None)],
+            (_, "") => vec![(id, Some(0), None), (id, Some(host), None)],
+            _ => vec![(id, Some(0), None), (id, Some(host), Some(ip)), (id, Some(host), Some(""))],
+        };
+        let others: BTreeSet<usize> =
+            conflicting.iter().filter_map(|key| earlier.get(key)).flatten().copied().collect();
+        port.tell(others.into_iter().take(WARNINGS_MAX).map(|other| &ports[other]), told);
+        for key in [(id, None, None), (id, Some(host), None), (id, Some(host), Some(ip))] {
+            earlier.entry(key).or_default().push(index);
         }
     }
 }
@@ -81,12 +110,12 @@ fn means(profile: Option<&Value>, annotation: &str) -> bool {
 
 /// A variable may build on one of the same name before it, and only then means both.
 fn variables(container: &Value, path: &str, told: &mut Vec<String>) {
-    let all = items(container, "/env");
+    let (all, mut seen) = (items(container, "/env"), BTreeSet::new());
     for (index, one) in all.iter().enumerate() {
         let (name, value) = (text(one, "/name"), text(one, "/value"));
         let itself = format!("$({name})");
         let builds = one.get("valueFrom").is_none() && value != itself && value.contains(&itself);
-        if !builds && all[..index].iter().any(|other| text(other, "/name") == name) {
+        if !seen.insert(name) && !builds {
             let why = "which may be dropped when using apply";
             told.push(format!("{path}.env[{index}]: hides previous definition of {name:?}, {why}"));
         }
@@ -112,7 +141,7 @@ impl Port<'_> {
         Some(self.text("protocol")).filter(|protocol| !protocol.is_empty()).unwrap_or("TCP")
     }
 
-    fn tell(&self, before: &[Self], told: &mut Vec<String>) {
+    fn tell<'a>(&'a self, conflicting: impl Iterator<Item = &'a Self>, told: &mut Vec<String>) {
         let (at, host, ip) = (&self.at, self.number("hostPort"), self.text("hostIP"));
         if !ip.is_empty() && host == 0 {
             let (name, port, protocol) = (self.text("name"), self.number("containerPort"), self.protocol());
@@ -120,10 +149,7 @@ impl Port<'_> {
                 "{at}: hostIP set without hostPort: {{Name:{name} HostPort:{host} ContainerPort:{port} Protocol:{protocol} HostIP:{ip}}}"
             ));
         }
-        let same = |other: &&Self| {
-            self.number("containerPort") == other.number("containerPort") && self.protocol() == other.protocol()
-        };
-        for other in before.iter().filter(same) {
+        for other in conflicting {
             let (other_host, other_ip) = (other.number("hostPort"), other.text("hostIP"));
             let what = match (host == other_host, ip == other_ip) {
                 (true, true) => "duplicate",

@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 
+use super::WARNINGS_MAX;
 use crate::{
+    bounds::shown,
     field::Path,
     kinds::{
         persistent_volume_claim,
@@ -44,7 +46,7 @@ struct File<'v> {
 }
 
 fn overlaps(volume: &Value, told: &mut Vec<String>) {
-    let name = text(volume, "/name");
+    let name = &*shown(text(volume, "/name"));
     for (field, named, called) in
         [("configMap", "name", "ConfigMap"), ("secret", "secretName", "Secret"), ("downwardAPI", "", "DownwardAPI")]
     {
@@ -67,13 +69,14 @@ fn overlaps(volume: &Value, told: &mut Vec<String>) {
 fn of(source: &Value, named: &str, called: &str) -> String {
     match source.get(named).and_then(Value::as_str) {
         _ if named.is_empty() => called.to_owned(),
-        name => format!("{called} {:?}", name.unwrap_or_default()),
+        name => format!("{called} {:?}", shown(name.unwrap_or_default())),
     }
 }
 
 fn file<'v>(path: &'v str, from: Option<&str>) -> File<'v> {
     let path = path.trim_end_matches('/');
-    let shown = from.map_or_else(|| format!("{path:?}"), |from| format!("{path:?} ({from})"));
+    let short = shown(path);
+    let shown = from.map_or_else(|| format!("{short:?}"), |from| format!("{short:?} ({from})"));
     File { path, shown }
 }
 
@@ -106,14 +109,24 @@ fn projected(source: &Value) -> Vec<File<'_>> {
 
 /// Files of the same path, or below one another.
 fn collisions(volume: &str, source: &str, files: &[File<'_>], told: &mut Vec<String>) {
-    let below = |file: &File<'_>, other: &File<'_>| {
-        file.path.strip_prefix(other.path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    let below = |file: usize, other: usize| {
+        files[file].path.strip_prefix(files[other].path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    for (index, file) in files.iter().enumerate().filter(|(_, file)| !file.path.is_empty()) {
-        let others = files[..index].iter().filter(|other| !other.path.is_empty());
-        for other in others.filter(|other| below(file, other) || below(other, file)) {
-            let pair = format!("{} with {}", file.shown, other.shown);
-            told.push(format!("volume {volume:?} ({source}): overlapping paths: {pair}"));
+    // Sorted by components, each path is directly followed by the paths below it.
+    let mut sorted: Vec<usize> = (0..files.len()).filter(|index| !files[*index].path.is_empty()).collect();
+    sorted.sort_by(|a, b| files[*a].path.split('/').cmp(files[*b].path.split('/')));
+    let (mut above, mut pairs) = (Vec::new(), Vec::new());
+    for file in sorted {
+        if told.len() + pairs.len() >= WARNINGS_MAX {
+            break;
         }
+        while above.pop_if(|other| !below(file, *other)).is_some() {}
+        pairs.extend(above.iter().map(|other: &usize| (file.max(*other), file.min(*other))));
+        above.push(file);
+    }
+    pairs.sort_unstable();
+    for (later, earlier) in pairs {
+        let pair = format!("{} with {}", files[later].shown, files[earlier].shown);
+        told.push(format!("volume {volume:?} ({source}): overlapping paths: {pair}"));
     }
 }

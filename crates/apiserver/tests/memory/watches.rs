@@ -1,0 +1,19 @@
+//! How a watch ends.
+
+use api::kinds::{config_map::CONFIG_MAP, secret::SECRET};
+use apiserver::verbs::watch::Change;
+use serde_json::json;
+
+use crate::cluster::cluster;
+
+#[tokio::test(start_paused = true)]
+async fn the_closing_bookmark_is_at_the_newest_revision() {
+    let (_server, admin) = cluster().await;
+    let query = [("allowWatchBookmarks", "true"), ("timeoutSeconds", "5")];
+    let mut feed = admin.watch(&SECRET, "default", &query).await.unwrap();
+    let other = admin.create(&CONFIG_MAP, "default", &json!({ "metadata": { "name": "m" } })).await.unwrap();
+    let changes = feed.next().await.unwrap();
+    let [Change::Bookmark { revision, .. }] = changes.as_slice() else { panic!("{changes:?}") };
+    assert!(revision.0 >= api::meta::resource_version(&other).parse().unwrap());
+    assert!(feed.next().await.is_none());
+}
