@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use membership::features;
+use membership::{Role, features};
 use net::{Dial, Method, NodeId, Protocol};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use store::{Revision, Storage};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::certificate;
@@ -25,8 +25,8 @@ use supervisor::{Error, Next, Rules, Work};
 /// Asked again although nothing was heard.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// A node without a leader for so long asks the others too.
-const LEFT_BEHIND: Duration = Duration::from_secs(10);
+/// A node that has not heard a leader for this long asks the voters whether it still belongs to the Raft group.
+const LEFT_BEHIND: Duration = Duration::from_secs(2);
 
 /// One question, patience and a slow network included.
 const QUESTION_LIMIT: Duration = Duration::from_secs(25);
@@ -48,6 +48,11 @@ pub fn rules() -> Rules<()> {
     Rules { name: "peers", deadline: Duration::from_secs(60), resync: Some((PERIOD, vec![()])) }
 }
 
+/// Tells the Raft node whether it belongs to the group, which its own log may not show.
+pub(crate) fn report_role(raft: &consensus::Node, feed: &Feed) {
+    raft.set_in_group(feed.member(raft.id()).is_some_and(|member| member.role != Role::Worker), feed.revision);
+}
+
 /// See the file's head.
 pub struct Peers {
     context: Arc<Context>,
@@ -63,21 +68,47 @@ impl Peers {
     }
 
     async fn refresh(&self) -> Result<Next, Error> {
-        let view = self.context.view().await?;
+        let (view, is_first) = (self.context.view().await?, *self.seen.lock() == Revision(0));
         let own = self.holds_log().then(|| self.context.feed_of(&view)).flatten();
-        if let Some(feed) = own.filter(|feed| feed.incarnation >= self.incarnation()) {
-            let feed = self.publish(feed);
+        let feed = if let Some(feed) = own.filter(|feed| feed.incarnation >= self.incarnation()) {
+            let feed = self.newer_than(&feed).unwrap_or_else(|| self.publish(feed));
             let rest = self.write(&feed)?;
             let told = self.tell_settings(&feed).await & self.renew_certificate(&feed).await;
-            // Who hears no leader for long may have been left behind by a recovery, which others know of.
-            if self.context.raft.behind().is_none_or(|age| age < LEFT_BEHIND) {
-                return Ok(if told { rest.map_or(Next::Done, Next::After) } else { Next::After(TELL_AGAIN) });
+            // Only the voters know if this node was demoted while it was off, or left behind by a recovery.
+            let behind = self.context.raft.behind();
+            if behind.is_none_or(|age| age < LEFT_BEHIND) {
+                let recheck = (is_first || behind.is_some()).then_some(LEFT_BEHIND);
+                let pauses = [rest, recheck, (!told).then_some(TELL_AGAIN)];
+                return Ok(pauses.into_iter().flatten().min().map_or(Next::Done, Next::After));
             }
-        }
-        let feed = self.publish(self.ask().await?);
+            let asked = tokio::select! {
+                asked = self.ask(feed.revision) => asked,
+                () = self.leader_is_back() => return Ok(Next::After(Duration::ZERO)),
+            };
+            match asked {
+                Ok(feed) => feed,
+                // Expected while there is no quorum.
+                Err(_) => return Ok(Next::After(LEFT_BEHIND)),
+            }
+        } else {
+            self.ask(Revision(0)).await?
+        };
+        let feed = self.publish(feed);
         self.write(&feed)?;
         let told = self.tell_settings(&feed).await & self.renew_certificate(&feed).await;
         Ok(Next::After(if told { Duration::ZERO } else { TELL_AGAIN }))
+    }
+
+    /// The known feed, if it is newer than this node's own state: the node is catching up, or gets the log no longer.
+    fn newer_than(&self, own: &Feed) -> Option<Arc<Feed>> {
+        let is_newer = |known: &Arc<Feed>| known.incarnation == own.incarnation && known.revision > own.revision;
+        self.context.feed.borrow().clone().filter(|known| is_newer(known) && self.context.leading().is_none())
+    }
+
+    async fn leader_is_back(&self) {
+        while self.context.raft.behind().is_some() {
+            sleep(TELL_AGAIN).await;
+        }
     }
 
     /// The newest history of the cluster heard of; see `mesh recover`.
@@ -92,13 +123,15 @@ impl Peers {
         status.voters.contains(&id) || status.learners.contains(&id)
     }
 
-    async fn ask(&self) -> Result<Feed, Error> {
+    /// Asks the voters in turn until one returns a feed of at least this revision.
+    async fn ask(&self, at_least: Revision) -> Result<Feed, Error> {
         let mut last = Error::from("no voter is known");
         for voter in self.voters() {
             match timeout(QUESTION_LIMIT, self.ask_one(voter)).await {
                 Ok(Ok(feed)) if feed.incarnation < self.incarnation() => {
                     last = format!("{voter} knows of no recovery yet").into();
                 }
+                Ok(Ok(feed)) if feed.revision < at_least => last = format!("{voter} is behind this node").into(),
                 Ok(Ok(feed)) => return Ok(feed),
                 Ok(Err(error)) => last = error,
                 Err(_) => last = format!("{voter} gave no answer").into(),
@@ -142,6 +175,7 @@ impl Peers {
 
     /// Tells the node's other parts, where it is news. Returns what they have.
     fn publish(&self, mut feed: Feed) -> Arc<Feed> {
+        report_role(&self.context.raft, &feed);
         let revision = feed.revision;
         let is_first = std::mem::replace(&mut *self.seen.lock(), revision) == Revision(0);
         let known = self.context.feed.borrow().clone().filter(|_| !is_first);

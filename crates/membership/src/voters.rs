@@ -57,7 +57,9 @@ pub fn quorum_size(members: usize, max: usize) -> usize {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unremovable {
     /// Nobody would be left.
-    #[error("node {0} is the last member; stop it and remove its data directory to give the cluster up")]
+    #[error(
+        "node {0} is the last member and cannot be removed; `mesh uninstall` deletes the cluster together with its volumes"
+    )]
     Last(String),
     /// Too few of those who would vote then are alive.
     #[error(
@@ -127,7 +129,13 @@ pub fn plan(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: u
     }
     let needed = |id: &NodeId| voters.contains(id) || learners.contains(id);
     if let Some(id) = quorum.learners.iter().find(|id| !needed(id)) {
-        return Some(Step::DropLearner(*id));
+        // A former voter should read of its demotion while it still gets the log, so that it stops its API server at once.
+        let was_voter = members.iter().any(|member| member.id == *id && member.role == Role::Voter);
+        return Some(if was_voter && !dead.contains(id) {
+            Step::SetRole(*id, Role::Standby)
+        } else {
+            Step::DropLearner(*id)
+        });
     }
     set_roles(members, quorum)
 }

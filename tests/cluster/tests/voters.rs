@@ -36,6 +36,12 @@ fn a_dead_voter_is_replaced_by_a_standby_and_who_may_never_vote_does_not() {
         goes_on(&workload)?;
         group.returns(leader)
     });
+    steps.step("a voter that is replaced while it is off returns as a worker, and serves the newest state", || {
+        let dead = group.follower()?;
+        let standby = group.standby()?;
+        group.replaced(dead, standby)?;
+        group.returns_as_worker(dead)
+    });
     steps.step("no write is lost or applied twice, reads are linearizable, watches complete", || {
         println!("    {}", workload.finish()?);
         Ok(())
@@ -84,6 +90,25 @@ impl Group {
         let standbys = named(&self.cluster.nodes[running].status()?, "standby");
         let found = self.cluster.nodes.iter().position(|node| standbys == [node.name.as_str()]);
         found.ok_or_else(|| anyhow::anyhow!("standbys are {standbys:?}"))
+    }
+
+    fn follower(&self) -> Result<usize> {
+        let leader = self.cluster.leader()?;
+        let voters = named(&self.cluster.nodes[leader].status()?, "voter");
+        let follows = |node: &usize| *node != leader && voters.contains(&self.cluster.nodes[*node].name);
+        (0..self.cluster.nodes.len()).find(follows).ok_or_else(|| anyhow::anyhow!("voters are {voters:?}"))
+    }
+
+    /// It comes back with `--voter never`. Its own log still names it a voter, or at most a standby.
+    fn returns_as_worker(&mut self, node: usize) -> Result<()> {
+        let leader = self.cluster.leader()?;
+        let voters = named(&self.cluster.nodes[leader].status()?, "voter");
+        self.cluster.newest(leader).prints("create configmap later -n default", "", &["created"])?;
+        self.cluster.nodes[node].launch(Launch::Up, &format!("{} --voter never", self.settings))?;
+        self.shows(&voters.iter().map(String::as_str).collect::<Vec<_>>(), &[])?;
+        let kubectl = self.cluster.newest(node);
+        eventually("a read through it", REPLACED, || kubectl.prints("get configmap later -n default", "", &["later"]))?;
+        Ok(())
     }
 
     /// Kills a voter: `next` votes instead, and the dead one has no part any more.
