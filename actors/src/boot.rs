@@ -18,13 +18,15 @@ use crate::cluster_key;
 use crate::config::Config;
 use crate::context::Context;
 use crate::feed::Feed;
-use crate::home::{DISK_KEY, DISK_KEY_ID, FEED, Home, MEMBERSHIP, Membership, note::Note};
+use crate::home::{DISK_KEY, DISK_KEY_ID, FEED, Home, HomeError, MEMBERSHIP, Membership, note::Note};
 use crate::outdated::OUTDATED;
 use crate::streams::Local;
 use kubelet_agent::pulled::{self, Pulled};
 
 mod containers;
+mod damaged_log;
 mod error;
+pub(crate) mod former_node;
 mod found;
 mod join;
 pub(crate) mod log_place;
@@ -78,6 +80,10 @@ pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, StartErro
 pub(crate) async fn boot(config: Config, entrance: Entrance) -> Result<Booted, StartError> {
     log_place::check(config.log_dir.as_deref())?;
     let socket = net::bind(config.listen, "--listen")?;
+    if matches!(entrance, Entrance::Join { replace: true, .. }) {
+        former_node::archive(&config.data_dir)
+            .map_err(|source| HomeError::Io { path: config.data_dir.clone(), source })?;
+    }
     if !config.data_dir.join(MEMBERSHIP).exists() {
         vacant::check(&config.data_dir, matches!(entrance, Entrance::Up))?;
     }
@@ -164,10 +170,21 @@ async fn assemble(
     let disk_key = disk_key(&home)?;
     let pulled = Pulled::open(config.data_dir.join(pulled::NAME), SealKey::from_bytes(disk_key));
     let keys = KeyRing::new(DISK_KEY_ID, wal::Key::new(disk_key));
-    let notes: Option<Arc<dyn consensus::Notes>> = Some(Arc::new(home.clone()));
-    let media = consensus::Media { notes, ..consensus::Media::new(disk(&config, &home)?, keys) };
-    let dial = Arc::new(endpoint.clone());
-    let raft = consensus::Node::start(identity.id(), config.consensus.clone(), media, dial).await?;
+    let start = async || -> Result<consensus::Node, StartError> {
+        let notes: Option<Arc<dyn consensus::Notes>> = Some(Arc::new(home.clone()));
+        let media = consensus::Media { notes, ..consensus::Media::new(disk(&config, &home)?, keys.clone()) };
+        Ok(consensus::Node::start(identity.id(), config.consensus.clone(), media, Arc::new(endpoint.clone())).await?)
+    };
+    let raft = match start().await {
+        Err(StartError::Agreement(consensus::StartError::Damaged(damage))) => {
+            damaged_log::quarantine(&home, known, identity.id(), damage)?;
+            start().await?
+        }
+        started => started?,
+    };
+    if let Some(feed) = &feed {
+        crate::peers::report_role(&raft, feed);
+    }
     Ok(Context {
         config,
         home,

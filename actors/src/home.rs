@@ -85,7 +85,10 @@ pub enum HomeError {
         source: io::Error,
     },
     /// It does not hold what it should.
-    #[error("{path} is damaged ({reason}); restore it, or join again with an empty data directory and --replace")]
+    #[error(
+        "{path} is damaged ({reason}); restore it from a copy, or delete member.json in the data directory and run `mesh join \
+         --replace`, which keeps the volumes"
+    )]
     Damaged {
         /// Which file.
         path: PathBuf,

@@ -14,7 +14,7 @@ use net::peers::Removed;
 use net::seal::SealKey;
 use net::{Identity, NodeId};
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
-use store::{Incarnation, Op, State, View};
+use store::{Incarnation, Op, RECOVERY_JUMP, State, View};
 use wal::{FileDisk, KeyRing};
 
 use crate::context::{request_id, unix_now};
@@ -28,6 +28,9 @@ pub(crate) const NEW_LOG: &str = "raft.new";
 
 /// What the folder with the old history is called afterwards, before its incarnation.
 const OLD_LOG: &str = "raft.before-recovery-to";
+
+/// The start of 2026. A clock that shows an earlier time has not been set.
+const EARLIEST_MICROS: u64 = 1_767_225_600_000_000;
 
 /// Why nothing was recovered; everything is as before.
 #[derive(Debug, thiserror::Error)]
@@ -205,11 +208,20 @@ pub(crate) fn next_incarnation(old: u64) -> u64 {
     (old >> u32::BITS).saturating_add(1) << u32::BITS | u64::from(rand::random::<u32>())
 }
 
+/// How far a new history moves the revision. It starts at the present time in microseconds, so that restoring the same
+/// backup twice never reuses a revision: no cluster makes a million changes a second. A clock that is evidently wrong is
+/// replaced by `random`, which makes an overlap unlikely.
+fn revision_jump(revision: u64, unix_micros: u64, random: u16) -> u64 {
+    let ahead = unix_micros.checked_sub(revision).filter(|ahead| *ahead > 1 && unix_micros >= EARLIEST_MICROS);
+    // The recovery's own command takes one revision.
+    ahead.map_or(RECOVERY_JUMP * (1 + u64::from(random)), |ahead| ahead - 1)
+}
+
 /// Writes the new history beside the old one.
 pub(crate) fn write(
     home: &Home,
     disk_key: &[u8; 32],
-    recorded: consensus::Recorded,
+    mut recorded: consensus::Recorded,
     voter: NodeId,
     recovery: &Recovery,
 ) -> Result<State, RecoverError> {
@@ -220,6 +232,8 @@ pub(crate) fn write(
     }
     let media = media(home, NEW_LOG, disk_key)?;
     let incarnation = Incarnation(recovery.cluster.incarnation.into());
+    let now = u64::try_from(clock::unix_millis()).unwrap_or_default().saturating_mul(1000);
+    recorded.revision_jump = revision_jump(recorded.state.revision().0, now, rand::random());
     Ok(consensus::found_anew(&media, recorded, voter, &recovery.command, incarnation)?)
 }
 
@@ -258,4 +272,26 @@ fn swap(new: &Path, old: &Path) -> Result<(), RecoverError> {
 
 fn moved(path: &Path, done: std::io::Result<()>) -> Result<(), RecoverError> {
     done.map_err(|source| RecoverError::Move { path: path.into(), source })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_restore_of_one_backup_starts_above_every_revision_of_the_first() {
+        let (now, minute) = (EARLIEST_MICROS + 1, 60_000_000);
+        // The second backup is of a cluster that was itself restored a minute ago.
+        for backup in [700, now - minute + 700] {
+            let [first, second] = [now, now + minute].map(|time| backup + 1 + revision_jump(backup, time, 0));
+            assert_eq!([first, second], [now, now + minute]);
+        }
+    }
+
+    #[test]
+    fn a_wrong_clock_still_moves_the_revision_far_ahead() {
+        for (revision, clock) in [(700, 5_000_000), (EARLIEST_MICROS + 9, EARLIEST_MICROS)] {
+            assert_eq!([0, 4].map(|random| revision_jump(revision, clock, random)), [RECOVERY_JUMP, 5 * RECOVERY_JUMP]);
+        }
+    }
 }

@@ -18,8 +18,8 @@ use store::State;
 
 use crate::backup::Header;
 use crate::backup::archive::{self, ArchiveError};
-use crate::boot::vacant::{OF_FILE_SYSTEM, anything};
-use crate::boot::{StartError, first_member, node_name};
+use crate::boot::vacant::anything;
+use crate::boot::{StartError, first_member, former_node, node_name};
 use crate::config::Config;
 use crate::context::request_id;
 use crate::home::{CLUSTER_KEY, DISK_KEY, Home, LOG, MEMBERSHIP, MEMBERSHIP_VERSION, Membership, UNFINISHED};
@@ -120,15 +120,18 @@ impl Restore {
     /// file as it is read, in bytes. Blocks.
     ///
     /// # Errors
-    /// [`RestoreError`]; nothing was changed.
+    /// [`RestoreError`]; nothing was deleted.
     pub fn open(path: &Path, config: &Config, heard: impl FnMut(u64)) -> Result<Self, RestoreError> {
         let into = &config.data_dir;
-        empty(into)?;
+        if !former_node::is_present(into) {
+            empty(into)?;
+        }
         let name = node_name(config)?;
         let (header, state) = load(path, heard)?;
         let view = state.view();
         let refused = |source| RestoreError::Refused { path: path.into(), source };
         let cluster = member::cluster(&view).ok_or_else(|| refused(RecoveryRefused::Unfounded))?;
+        io(into, former_node::archive(into))?;
         // What follows may fail for want of room: then nothing but the empty folder is left.
         let home = Home::open(&into.join(UNFINISHED)).inspect_err(|_| discard(into))?;
         let identity = Identity::load_or_create(&home.path("identity"), &mut rand::rng());
@@ -239,9 +242,9 @@ fn take_place(home: &Home, into: &Path) -> Result<(), RestoreError> {
     io(into, File::open(into).and_then(|folder| folder.sync_all()))
 }
 
-/// Refuses a data directory with anything in it.
+/// Rejects a data directory that holds anything except what a former node's pods left, such as volumes.
 fn empty(path: &Path) -> Result<(), RestoreError> {
-    match io(path, anything(path, &[OF_FILE_SYSTEM]))? {
+    match io(path, anything(path, &former_node::INHERITED))? {
         Some(found) => Err(RestoreError::NotEmpty { path: path.into(), found }),
         None => Ok(()),
     }

@@ -66,7 +66,8 @@ pub enum IdentityError {
     },
     /// Written by mesh and changed since.
     #[error(
-        "{} is damaged ({what}): restore it from a backup, or empty the data directory and join again as a new node",
+        "{} is damaged ({what}): restore it from a copy, or delete member.json in the data directory and run `mesh join --replace`, \
+         which keeps the volumes",
         path.display()
     )]
     Damaged {

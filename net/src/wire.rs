@@ -169,7 +169,10 @@ pub enum JoinRefusal {
         theirs: String,
     },
     /// The id or key was removed from the cluster.
-    #[error("node {0} was removed from this cluster for ever: empty the data directory and join as a new node")]
+    #[error(
+        "node {0} was removed from this cluster for ever: to join as a new node and keep the volumes, delete member.json in the \
+         data directory and add --replace"
+    )]
     Removed(NodeId),
     /// No version in common.
     #[error("this mesh speaks wire version {theirs} and the cluster {ours}: install the release the cluster runs")]

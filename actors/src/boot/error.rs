@@ -38,14 +38,13 @@ pub enum StartError {
         cluster: String,
     },
     /// `mesh restore` did not come to its end.
-    #[error(
-        "{} holds what a restore left behind that was cut short: empty it and run `mesh restore` again", .0.display()
-    )]
+    #[error("{} holds the remains of an interrupted restore: run `mesh restore` again", .0.display())]
     Unfinished(PathBuf),
     /// A part of a node, without what makes it one.
     #[error(
-        "{} holds {found} but no member.json, without which it is no node: put that file back if it is lost; to begin anew, name \
-         an empty folder with --data-dir, or empty this one", path.display()
+        "{} holds {found} but no member.json, so it is not a member of a cluster. If that file was lost, put it back. \
+         To rejoin a cluster and keep the volumes here, run `mesh join --replace`. To create a new cluster, choose an empty \
+         directory with --data-dir", path.display()
     )]
     NoMember {
         /// The data directory.
@@ -71,10 +70,17 @@ pub enum StartError {
     },
     /// The disk is of a time before the cluster's other members.
     #[error(
-        "this data directory was put back to a state from before other members joined, who go on without it: empty it, and run \
-         `mesh join --replace` as on a new machine. If that is not so, delete {}", .0.display()
+        "this data directory was put back to a state from before other members joined, and they continued without it: delete \
+         its member.json and run `mesh join --replace`, which keeps the volumes. If it was not put back, delete {}", .0.display()
     )]
     Outdated(PathBuf),
+    /// The Raft log is damaged, and no other voter has a copy.
+    #[error(
+        "{0}. No other voter has a copy of the Raft log, and nothing was changed. If the cluster has a standby, run `mesh \
+         recover` there. Otherwise delete member.json in the data directory and run `mesh restore` with a backup, which keeps \
+         the volumes"
+    )]
+    OnlyLogDamaged(String),
     /// An older release than the cluster's.
     #[error(
         "the cluster is at feature level {level} and this release knows up to {ours}: install the release that the other \

@@ -5,12 +5,12 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use super::StartError;
+use super::{StartError, former_node::INHERITED};
 use crate::home::{CLUSTER_KEY, DISK_KEY, Home, HomeError, UNFINISHED, note::Note};
 
 /// Lies in the data directory from before anything else is written there until its node is a member: what is beside it was never
 /// told to anybody, and may go.
-const BEGUN: &str = "begun";
+pub(super) const BEGUN: &str = "begun";
 
 /// What the file system itself puts into an empty directory (ext4).
 pub(crate) const OF_FILE_SYSTEM: &str = "lost+found";
@@ -28,7 +28,9 @@ pub(super) fn check(data_dir: &Path, founds: bool) -> Result<(), StartError> {
     if data_dir.join(UNFINISHED).exists() {
         return Err(StartError::Unfinished(data_dir.into()));
     }
-    let found = anything(data_dir, &NOTHING).map_err(|source| HomeError::Io { path: data_dir.into(), source })?;
+    // A node that joins may take over the volumes of the one that ran here before.
+    let allowed = [&NOTHING[..], if founds { &[] } else { &INHERITED }].concat();
+    let found = anything(data_dir, &allowed).map_err(|source| HomeError::Io { path: data_dir.into(), source })?;
     if let Some(found) = found.filter(|_| !data_dir.join(BEGUN).exists()) {
         return Err(StartError::NoMember { path: data_dir.into(), found });
     }
@@ -98,9 +100,10 @@ mod tests {
         for empty in [&[][..], &["lost+found"], &["identity", "seccomp"], &[BEGUN, "identity", "raft", "cluster.key"]] {
             assert_eq!(founds(empty), None, "{empty:?}");
         }
-        let rows: [(&[&str], &str); 4] = [
+        let rows: [(&[&str], &str); 5] = [
             (&["identity", "raft"], "holds raft but no member.json"),
             (&["disk.key"], "holds disk.key"),
+            (&["volumes"], "holds volumes"),
             (&["photos"], "holds photos"),
             (&["restoring"], "run `mesh restore` again"),
         ];

@@ -147,7 +147,7 @@ async fn every_refusal_arrives_with_its_remedy() {
         (JoinRefusal::UsedToken(id), "has been used"),
         (JoinRefusal::NameTaken { name: "n2".into(), holder: NodeId(1) }, "--replace"),
         (JoinRefusal::OtherCluster { ours: "a".into(), theirs: "b".into() }, "mesh leave"),
-        (JoinRefusal::Removed(NodeId(1)), "empty the data directory"),
+        (JoinRefusal::Removed(NodeId(1)), "delete member.json"),
         (JoinRefusal::Version { ours: range, theirs: WIRE }, "install the release"),
     ] {
         let error = lab(vec![refusal.clone()]).join().await.unwrap_err();

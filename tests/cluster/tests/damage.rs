@@ -5,12 +5,16 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Launch, Steps};
+use cluster::{Cluster, Launch, Steps, eventually};
 
 /// Objects in the log, so that its middle lies well behind its head.
 const OBJECTS: usize = 30;
+
+/// How long a node may take to catch up and be promoted, on a busy machine.
+const RECOVERY: Duration = Duration::from_secs(90);
 
 /// What is done, to which file, how, and parts of what the node says then.
 type Row = (&'static str, PathBuf, Harm, &'static [&'static str]);
@@ -47,7 +51,7 @@ fn a_damaged_data_directory_is_named_or_repaired() {
         ("the membership is cut", dir.join("member.json"), cut, &["member.json is damaged", "--replace"]),
         ("the cluster key is cut", dir.join("cluster.key"), cut, &["cluster.key is damaged"]),
         ("the disk key is another", dir.join("disk.key"), garble, &["log"]),
-        ("a bit rots in the middle of the log", log, garble, &["damaged", "byte"]),
+        ("a bit rots in the middle of the log", log, garble, &["damaged", "byte", "No other voter", "mesh restore"]),
         ("a foreign file lies in the log", dir.join("raft/notes.txt"), replace, &["notes.txt"]),
     ];
     for (name, path, harm, parts) in rows {
@@ -66,6 +70,60 @@ fn a_damaged_data_directory_is_named_or_repaired() {
         std::fs::remove_file(node.dir.with_extension("node"))?;
         node.launch(Launch::Up, "")?;
         node.says("mesh join").map(drop)
+    });
+    steps.end();
+}
+
+#[test]
+fn a_voter_with_a_damaged_log_refills_it_and_keeps_its_volumes() {
+    let mut cluster = Cluster::start(3).unwrap();
+    let mut steps = Steps::new();
+    let node = (cluster.leader().unwrap() + 1) % 3;
+    let dir = cluster.nodes[node].dir.clone();
+    let volume = dir.join("volumes/pvc-1/rows");
+    let is_intact = |cluster: &Cluster| {
+        cluster.settle()?;
+        cluster.newest(node).prints("get configmap before -n default", "", &["before"])?;
+        ensure!(std::fs::read_to_string(&volume)? == "precious");
+        Ok(())
+    };
+    steps.step("a voter's log rots while it is off", || {
+        // Peers persist each other's log positions every few seconds. The next record includes this node's.
+        let positions = || std::fs::read(cluster.nodes[(node + 1) % 3].dir.join("standings")).ok();
+        let before = positions();
+        cluster.newest(node).prints("create configmap before -n default", "", &["created"])?;
+        eventually("a record of its log position", RECOVERY, || {
+            ensure!(positions() != before, "there is no new record");
+            Ok(())
+        })?;
+        cluster.nodes[node].stop()?;
+        std::fs::create_dir_all(volume.parent().context("it has a parent")?)?;
+        std::fs::write(&volume, "precious")?;
+        garble(&segments(&dir)?[0])
+    });
+    steps.step("it starts, copies the log again, and votes only after that", || {
+        cluster.nodes[node].launch(Launch::Up, "")?;
+        eventually("its recovery", RECOVERY, || {
+            let log = cluster.nodes[node].log();
+            let parts = ["the Raft log is damaged", "it does not vote until", "disk is up to date again"];
+            ensure!(parts.iter().all(|part| log.contains(part)), "{log}");
+            Ok(())
+        })?;
+        ensure!(dir.join("raft.damaged").is_dir(), "the damaged log is gone");
+        is_intact(&cluster)
+    });
+    steps.step("without member.json it joins again as a new node, with the same volumes", || {
+        cluster.nodes[node].stop()?;
+        std::fs::remove_file(dir.join("member.json"))?;
+        let other = &cluster.nodes[(node + 1) % 3];
+        let line = cluster.line.replace(&cluster.nodes[0].ports.control.to_string(), &other.ports.control.to_string());
+        eventually("its removal", RECOVERY, || {
+            other.command(&format!("remove n{}", node + 1)).run()?.prints(&["removed"])
+        })?;
+        cluster.nodes[node].launch(Launch::Join(&line), "--replace")?;
+        cluster.nodes[node].says("joined")?;
+        ensure!(dir.join("former/1/raft").is_dir(), "the former node's log is gone");
+        is_intact(&cluster)
     });
     steps.end();
 }

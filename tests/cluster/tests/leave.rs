@@ -137,7 +137,7 @@ fn comes_not_back(cluster: &Cluster, kept: &Path) -> Result<()> {
     let mut ghost = Node::new(cluster.root(), "n3")?;
     ghost.dir = kept.to_owned();
     let before = cluster.nodes[0].status()?;
-    let parts = ["was removed from", "cluster for ever", "empty ", "join as a new node"];
+    let parts = ["was removed from", "cluster for ever", "member.json", "join as a new node"];
     ghost.program(Launch::Up, "").run()?.refuses(&parts)?;
     ghost.program(Launch::Join(&cluster.line), "").run()?.refuses(&parts)?;
     let after = cluster.nodes[0].status()?;

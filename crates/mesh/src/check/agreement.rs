@@ -101,7 +101,9 @@ fn state(facts: &Facts) -> Option<Verdict> {
     let others = audit.others.join(", ");
     fail(
         format!("{others} and {} others hold different things at revision {}", audit.same, audit.revision),
-        format!("keep a copy of the data directory of {others}, empty it and join again with --replace; then tell us"),
+        format!(
+            "on {others}, one at a time: stop mesh, rename `raft` in its data directory and start mesh, which copies the state again; then report this as a bug"
+        ),
     )
 }
 

@@ -18,7 +18,8 @@ pub(crate) async fn run(node: String, force: bool, ask: &Ask) -> Result<()> {
     let removed: Removed = client::ask(&ask.at.data_dir, &Request::Remove { node, force }).await?;
     let words = format!(
         "node {} ({}) is removed: its id and key are refused for ever; its Node object goes now, its pods within a \
-         minute\nits machine can join again as a new node once its data directory is emptied",
+         minute\nto add its machine again and keep its volumes, delete member.json in its data directory and run \
+         `mesh join --replace`",
         removed.name, removed.id
     );
     ask.output.tell(&removed, words)

@@ -33,7 +33,8 @@ pub(crate) fn run(file: &Path, new_authorities: bool, output: Output, args: &Nod
     shown.finish_and_clear();
     let words = format!(
         "node {name} is the only member of its cluster now, at revision {revision}\nstart it with `mesh up`; then run \
-         `mesh token create` here, and on each further machine, with an empty data directory, the line that it prints"
+         `mesh token create` here, and the printed command on each other machine. On a former member, first delete member.json \
+         in its data directory and add --replace, which keeps its volumes"
     );
     output.tell(&json!({ "name": name, "revision": revision }), words)
 }
@@ -51,7 +52,7 @@ fn summary(restore: &Restore, new_authorities: bool) -> String {
     format!(
         "Restoring cluster {} as it was {} ago, at revision {} (made on node {}, mesh {}).\n\
          - What was written after that is not in it.\n\
-         - Its former members ({}) are forgotten and refused for ever; emptied, they can join anew.\n\
+         - Its former members ({}) are removed permanently. They can join again as new nodes.\n\
          - If any of them still runs somewhere, there will be TWO clusters of this name.\n\
          - {credentials} Every client lists anew: revisions jump, and watches\n  \
          from before end with 410 Gone.\n",

@@ -181,11 +181,12 @@ async fn removed(node: &Node) -> anyhow::Error {
     }
     let by = by.map(|id| context.peers.load().get(id).map_or(id.to_string(), |peer| peer.name.clone()));
     anyhow!(
-        "node {} ({}) was removed from its cluster for ever, says {}: empty {} and join as a new node",
+        "node {} ({}) was removed from its cluster for ever, says {}: to join as a new node and keep the volumes, delete {} and run \
+         `mesh join --replace`",
         context.name,
         context.id(),
         by.unwrap_or_default(),
-        context.config.data_dir.display()
+        context.home.path(actors::home::MEMBERSHIP).display()
     )
 }
 
