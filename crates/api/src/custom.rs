@@ -290,7 +290,7 @@ impl Kind {
     /// Fills in what is declared for absent fields, then what depends on others.
     pub fn default(&self, object: &mut Value) {
         match self.hooks.custom {
-            Some(custom) => prune::default(object, &custom.schema),
+            Some(custom) => _ = prune::default(object, &custom.schema),
             None => _ = facts::ty(self.type_name).map(|ty| default::apply(object, ty)),
         }
         (self.hooks.default)(object);
@@ -299,10 +299,13 @@ impl Kind {
     /// Checks an object by itself, and a custom one beside what it was. Common metadata is checked elsewhere.
     pub fn validate(&self, object: &Value, old: Option<&Value>, errors: &mut Errors) {
         if let Some(custom) = self.hooks.custom {
-            values::check(object, old, &custom.schema, None, errors);
+            values::check(object, old, &custom.schema, None, &values::budget(), errors);
             rules::check(object, old, &custom.schema, errors);
         }
         (self.hooks.validate)(object, errors);
+        if let Some(old) = old {
+            crate::expression::keep_stored_valid(errors, |stored| (self.hooks.validate)(old, stored));
+        }
     }
 
     /// The cells of its Table.
@@ -320,5 +323,7 @@ impl Kind {
     }
 }
 
+#[cfg(test)]
+mod cost_tests;
 #[cfg(test)]
 mod tests;

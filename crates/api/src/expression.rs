@@ -8,8 +8,11 @@ use rules::{Found, Rule, Type, names};
 use serde_json::Value;
 
 use crate::facts::{self, Shape};
-use crate::field::{Errors, Path};
+use crate::field::{Error, Errors, Path};
 use crate::kinds::read::text;
+
+/// The error for a device selector whose estimated cost is too high.
+pub(crate) const TOO_COMPLEX: &str = "too complex, exceeds cost limit";
 
 /// What an expression is to come to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +43,25 @@ pub(crate) fn check<'a>(text: &str, variables: &[(&str, Type<'a>)], wanted: Want
         (other, Wanted::Bool) => Err(format!("must evaluate to bool but got {other}")),
         (other, Wanted::Text) => Err(format!("must evaluate to string but got {other}")),
         (other, Wanted::TextOrNull) => Err(format!("must evaluate to one of [string null_type] but got {other}")),
+    }
+}
+
+/// Drops the errors about expressions and patterns that the stored object has too, as upstream does. An object that an earlier
+/// release accepted must stay writable, or its status and finalizers could never change. Run-time limits still apply to it.
+pub(crate) fn keep_stored_valid(errors: &mut Errors, validate_stored: impl FnOnce(&mut Errors)) {
+    const STARTS: &[&str] = &[
+        "compilation failed",
+        "estimated ",
+        "x-kubernetes-validations estimated ",
+        "must be a valid regular expression",
+        TOO_COMPLEX,
+    ];
+    let is_about_expression = |error: &Error| STARTS.iter().any(|start| error.detail.starts_with(start));
+    // A full list may have dropped other errors.
+    if errors.0.iter().any(is_about_expression) && !errors.is_full() {
+        let mut stored = Errors::new();
+        validate_stored(&mut stored);
+        errors.0.retain(|error| !is_about_expression(error) || !stored.0.contains(error));
     }
 }
 

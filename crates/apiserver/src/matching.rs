@@ -14,7 +14,7 @@ use api::{
     selector::Labels,
 };
 use auth::{Attributes, User};
-use rules::{Datum, authorizer::Question};
+use rules::{Datum, Rule, Steps, authorizer::Question};
 use serde_json::{Value, json};
 use store::View;
 
@@ -98,7 +98,16 @@ impl Asked<'_> {
     /// What rules ask about rights.
     pub(crate) fn authorizer(&self) -> Datum {
         let (rights, user) = (Arc::clone(&self.shared.rules), Arc::clone(&self.request.user));
-        Datum::authorizer(Arc::new(move |asked: &Question| {
+        let target = &self.request.target;
+        let request = Question {
+            group: target.kind.group.to_owned(),
+            resource: target.kind.plural.to_owned(),
+            subresource: target.sub.map_or("", |sub| sub.name).to_owned(),
+            namespace: target.namespace.clone(),
+            name: self.name().to_owned(),
+            ..Question::default()
+        };
+        let authorize = Arc::new(move |asked: &Question| {
             let account = asked.account.as_ref().map(|(namespace, name)| User::service_account(namespace, name, ""));
             let attributes = Attributes {
                 user: account.as_ref().unwrap_or(&user),
@@ -116,7 +125,8 @@ impl Asked<'_> {
             };
             let answer = rights.ask(&attributes);
             (answer.is_allowed(), answer.reason.clone())
-        }))
+        });
+        Datum::authorizer(authorize, request)
     }
 
     /// An object of the request's version in another one.
@@ -177,6 +187,26 @@ impl Asked<'_> {
         }
         info
     }
+}
+
+/// Whether all `matchConditions` are true.
+///
+/// # Errors
+/// One cannot be evaluated, and no other is false.
+pub(crate) fn conditions_hold(conditions: &[Rule], variables: &[(&str, &Datum)]) -> Result<bool, String> {
+    /// Cost units for all conditions of a policy or webhook, as upstream.
+    const COST_MAX: i64 = 2_500_000;
+    let (steps, mut outcome) = (Steps::new(COST_MAX), Ok(true));
+    for condition in conditions {
+        let holds = condition.ask(variables, &steps);
+        match holds
+            .and_then(|value| value.as_bool().ok_or_else(|| "a match condition must evaluate to bool".to_owned()))
+        {
+            Ok(false) => return Ok(false),
+            other => outcome = outcome.and(other),
+        }
+    }
+    outcome
 }
 
 impl Matching {

@@ -16,7 +16,7 @@ use serde_json::Value;
 use store::View;
 
 use crate::{
-    matching::{Asked, Change},
+    matching::{Asked, Change, conditions_hold},
     object,
     state::ServerState,
     status::{ApiError, resource},
@@ -27,8 +27,11 @@ mod registry;
 pub use registry::Registry;
 use registry::{Binding, How, Policy};
 
-/// Turns of loops that all rules of one policy may take together.
-const STEPS: i64 = 200_000;
+/// Cost units that all expressions of a policy may use for one binding and parameter, as upstream.
+const STEPS: i64 = 10_000_000;
+
+/// Bytes of an audit annotation, as upstream. A longer one is truncated.
+const NOTE_MAX: usize = 10 << 10;
 
 /// What rules see.
 struct Scene {
@@ -37,10 +40,10 @@ struct Scene {
 }
 
 impl Scene {
-    fn of(policy: &Policy, asked: &Asked<'_>, view: &View, parameters: Option<&Value>) -> Self {
+    fn of(asked: &Asked<'_>, view: &View, parameters: Option<&Value>) -> Self {
         let namespace = view.get(&object::key(&NAMESPACE, "", &asked.request.target.namespace));
         let namespace = namespace.map_or(Value::Null, |record| object::decode(record));
-        let mut scene = Self {
+        Self {
             variables: vec![
                 ("object", Datum::json(asked.change.new)),
                 ("oldObject", Datum::json(asked.change.old)),
@@ -50,28 +53,31 @@ impl Scene {
                 ("params", parameters.map_or(Datum::NULL, Datum::json)),
             ],
             steps: Steps::new(STEPS),
-        };
-        let mut own: Vec<(String, Datum)> = Vec::new();
-        for (name, rule) in &policy.variables {
-            // One that cannot be made is missed by whoever names it.
-            if let Ok(value) = scene.ask_with(rule, &own) {
-                own.push((name.clone(), value));
-            }
         }
-        scene.variables.push(("variables", Datum::map(own)));
-        scene
     }
 
-    fn ask_with(&self, rule: &Rule, own: &[(String, Datum)]) -> Result<Datum, String> {
-        let own = Datum::map(own.iter().cloned());
-        let mut all: Vec<(&str, &Datum)> = self.variables.iter().map(|(name, value)| (*name, value)).collect();
-        all.push(("variables", &own));
-        rule.ask(&all, &self.steps)
+    /// Evaluates the match conditions of a policy and, if they hold, its variables.
+    fn enter(&mut self, policy: &Policy) -> Result<bool, String> {
+        if !conditions_hold(&policy.conditions, &self.bindings())? {
+            return Ok(false);
+        }
+        let (mut own, outer) = (Vec::new(), self.variables.len());
+        for (name, rule) in &policy.variables {
+            // An error counts only in the expressions that read the variable.
+            let failed = |why| Datum::error(&format!("composited variable {name:?} fails to evaluate: {why}"));
+            own.push((name.clone(), self.ask(rule).unwrap_or_else(failed)));
+            self.variables.truncate(outer);
+            self.variables.push(("variables", Datum::map(own.iter().cloned())));
+        }
+        Ok(true)
+    }
+
+    fn bindings(&self) -> Vec<(&str, &Datum)> {
+        self.variables.iter().map(|(name, value)| (*name, value)).collect()
     }
 
     fn ask(&self, rule: &Rule) -> Result<Datum, String> {
-        let all: Vec<(&str, &Datum)> = self.variables.iter().map(|(name, value)| (*name, value)).collect();
-        rule.ask(&all, &self.steps)
+        rule.ask(&self.bindings(), &self.steps)
     }
 }
 
@@ -124,8 +130,8 @@ fn mutated(
             if policy.may_fail { Ok(()) } else { Err(ApiError::internal(whole)) }
         };
         for parameters in parameters(shared, view, &asked, policy, binding)? {
-            let scene = Scene::of(policy, &asked, view, parameters.as_ref());
-            match applies(policy, &scene) {
+            let mut scene = Scene::of(&asked, view, parameters.as_ref());
+            match scene.enter(policy) {
                 Ok(true) => {}
                 Ok(false) => continue,
                 Err(why) => {
@@ -171,8 +177,8 @@ pub(crate) fn check(shared: &ServerState, view: &View, asked: &Asked<'_>) -> Res
         let asked = &Asked { change: Change { new: &new, old: &old }, version, ..*asked };
         for binding in &policy.bindings {
             for parameters in parameters(shared, view, asked, policy, binding)? {
-                let scene = Scene::of(policy, asked, view, parameters.as_ref());
-                let refusals = match applies(policy, &scene) {
+                let mut scene = Scene::of(asked, view, parameters.as_ref());
+                let refusals = match scene.enter(policy) {
                     Ok(true) => {
                         note(policy, binding, &scene);
                         policy.validations.iter().filter_map(|one| one.refusal(&scene, policy.may_fail)).collect()
@@ -212,7 +218,7 @@ fn note(policy: &Policy, binding: &Binding, scene: &Scene) {
                         policy = policy.name,
                         binding = binding.name,
                         key,
-                        value,
+                        value = &value[..value.floor_char_boundary(NOTE_MAX)],
                         "a policy noted a request"
                     );
                 }
@@ -220,16 +226,6 @@ fn note(policy: &Policy, binding: &Binding, scene: &Scene) {
             Err(why) => tracing::info!(policy = policy.name, key, why, "a policy could not note a request"),
         }
     }
-}
-
-/// Whether all conditions of a policy hold.
-fn applies(policy: &Policy, scene: &Scene) -> Result<bool, String> {
-    for condition in &policy.conditions {
-        if scene.ask(condition)?.as_bool() != Some(true) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }
 
 impl registry::Validation {
@@ -246,7 +242,7 @@ impl registry::Validation {
 
     fn told(&self, scene: &Scene) -> String {
         let made = self.composed.as_ref().and_then(|rule| scene.ask(rule).ok());
-        let made = made.as_ref().and_then(Datum::as_text).map(str::trim).filter(|text| !text.is_empty());
+        let made = made.as_ref().and_then(Datum::as_message);
         match (made, self.message.as_str()) {
             (Some(made), _) => made.to_owned(),
             (None, "") => format!("failed expression: {}", self.text),

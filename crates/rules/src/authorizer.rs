@@ -4,9 +4,22 @@
 use std::fmt;
 use std::sync::Arc;
 
-use kube_cel::cel::extractors::This;
-use kube_cel::cel::objects::Opaque;
-use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
+use crate::library::{Declarations, Returns};
+use crate::meter::{Error, Meter, Outcome};
+use crate::value::Value;
+
+/// Cost units of one check, as upstream: an expression can make two.
+const CHECK_COST: u64 = 350_000;
+
+/// Cost units for copying a [`Question`], apart from its text.
+const COPY_COST: u64 = 10;
+
+pub(crate) const FUNCTIONS: Declarations = &[
+    (Returns::Scalar, &["check", "fieldSelector", "group", "labelSelector", "name", "namespace", "path"]),
+    (Returns::Scalar, &["resource", "serviceAccount", "subresource"]),
+    (Returns::Bool, &["allowed", "errored"]),
+    (Returns::Text, &["error", "reason"]),
+];
 
 /// What is asked: may somebody do this?
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,17 +49,18 @@ pub struct Question {
 /// Who answers: whether it is allowed, and why.
 pub type Ask = dyn Fn(&Question) -> (bool, String) + Send + Sync;
 
-/// The variable, and what its functions make of it.
-#[derive(Clone)]
+/// The `authorizer` variable, or a check that is being built from it.
 pub(crate) struct Authorizer {
     pub(crate) question: Question,
     pub(crate) ask: Arc<Ask>,
+    /// `authorizer.requestResource`: a check for the resource of the current request.
+    pub(crate) request_resource: Option<Value>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Decision {
+#[derive(Debug)]
+pub(crate) struct Decision {
     allowed: bool,
-    reason: String,
+    pub(crate) reason: Arc<str>,
 }
 
 impl fmt::Debug for Authorizer {
@@ -55,75 +69,53 @@ impl fmt::Debug for Authorizer {
     }
 }
 
-impl PartialEq for Authorizer {
-    fn eq(&self, other: &Self) -> bool {
-        self.question == other.question
+impl Authorizer {
+    pub(crate) fn text_len(&self) -> usize {
+        let Question { path, group, resource, subresource, namespace, name, verb, account, fields, labels } =
+            &self.question;
+        let account = account.iter().flat_map(|(namespace, name)| [namespace, name]);
+        let texts = [path, group, resource, subresource, namespace, name, verb, fields, labels];
+        texts.into_iter().chain(account).map(String::len).sum()
     }
 }
 
-impl Eq for Authorizer {}
-
-impl Opaque for Authorizer {
-    fn runtime_type_name(&self) -> &'static str {
-        "kubernetes.authorization.Authorizer"
-    }
-}
-
-impl Opaque for Decision {
-    fn runtime_type_name(&self) -> &'static str {
-        "kubernetes.authorization.Decision"
-    }
-}
-
-/// Sets a part of a question.
-type Set = fn(&mut Question, String);
-
-/// Adds the functions.
-pub(crate) fn register(context: &mut Context<'_>) {
-    let parts: [(&str, Set); 8] = [
-        ("path", |asked, path| asked.path = path),
-        ("group", |asked, group| asked.group = group),
-        ("resource", |asked, resource| asked.resource = resource),
-        ("subresource", |asked, part| asked.subresource = part),
-        ("namespace", |asked, namespace| asked.namespace = namespace),
-        ("name", |asked, name| asked.name = name),
-        ("fieldSelector", |asked, fields| asked.fields = fields),
-        ("labelSelector", |asked, labels| asked.labels = labels),
-    ];
-    for (name, set) in parts {
-        context.add_function(name, move |This(this): This<Value>, text: Arc<String>| -> ResolveResult {
-            let mut asked = of::<Authorizer>(&this, name)?.clone();
-            set(&mut asked.question, text.as_str().to_owned());
-            Ok(Value::Opaque(Arc::new(asked)))
-        });
-    }
-    let account = |This(this): This<Value>, namespace: Arc<String>, name: Arc<String>| -> ResolveResult {
-        let mut asked = of::<Authorizer>(&this, "serviceAccount")?.clone();
-        asked.question.account = Some((namespace.as_str().to_owned(), name.as_str().to_owned()));
-        Ok(Value::Opaque(Arc::new(asked)))
+pub(crate) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
+    let (authorizer, rest) = match (name, arguments) {
+        ("allowed", [Value::Decision(decision)]) => return Ok(Value::Bool(decision.allowed)),
+        ("reason", [Value::Decision(decision)]) => return Ok(Value::String(decision.reason.clone())),
+        ("errored", [Value::Decision(_)]) => return Ok(Value::Bool(false)),
+        ("error", [Value::Decision(_)]) => return Ok(Value::text("")),
+        (_, [Value::Authorizer(authorizer), rest @ ..]) => (authorizer, rest),
+        _ => return Err(Error::NoOverload),
     };
-    context.add_function("serviceAccount", account);
-    context.add_function("check", |This(this): This<Value>, verb: Arc<String>| -> ResolveResult {
-        let asked = of::<Authorizer>(&this, "check")?;
-        let question = Question { verb: verb.as_str().to_owned(), ..asked.question.clone() };
-        let (allowed, reason) = (asked.ask)(&question);
-        Ok(Value::Opaque(Arc::new(Decision { allowed, reason })))
-    });
-    context.add_function("allowed", |This(this): This<Value>| -> ResolveResult {
-        Ok(Value::Bool(of::<Decision>(&this, "allowed")?.allowed))
-    });
-    context.add_function("reason", |This(this): This<Value>| -> ResolveResult {
-        Ok(Value::String(Arc::new(of::<Decision>(&this, "reason")?.reason.clone())))
-    });
-    context.add_function("errored", |This(this): This<Value>| -> ResolveResult {
-        of::<Decision>(&this, "errored").map(|_| Value::Bool(false))
-    });
-    context.add_function("error", |This(this): This<Value>| -> ResolveResult {
-        of::<Decision>(&this, "error").map(|_| Value::String(Arc::default()))
-    });
+    meter.charge(if name == "check" { CHECK_COST } else { COPY_COST })?;
+    let mut question = authorizer.question.clone();
+    match (name, rest) {
+        ("serviceAccount", [Value::String(namespace), Value::String(account)]) => {
+            question.account = Some((namespace.to_string(), account.to_string()));
+        }
+        (_, [Value::String(text)]) => *attribute(&mut question, name).ok_or(Error::NoOverload)? = text.to_string(),
+        _ => return Err(Error::NoOverload),
+    }
+    if name == "check" {
+        let (allowed, reason) = (authorizer.ask)(&question);
+        return Ok(Value::Decision(Arc::new(Decision { allowed, reason: reason.into() })));
+    }
+    Ok(Value::Authorizer(Arc::new(Authorizer { question, ask: authorizer.ask.clone(), request_resource: None })))
 }
 
-fn of<'a, T: 'static>(this: &'a Value, function: &str) -> Result<&'a T, ExecutionError> {
-    let found = if let Value::Opaque(value) = this { value.downcast_ref::<T>() } else { None };
-    found.ok_or_else(|| ExecutionError::function_error(function, "no such overload"))
+/// The attribute that a function sets.
+fn attribute<'a>(question: &'a mut Question, function: &str) -> Option<&'a mut String> {
+    Some(match function {
+        "path" => &mut question.path,
+        "group" => &mut question.group,
+        "resource" => &mut question.resource,
+        "subresource" => &mut question.subresource,
+        "namespace" => &mut question.namespace,
+        "name" => &mut question.name,
+        "fieldSelector" => &mut question.fields,
+        "labelSelector" => &mut question.labels,
+        "check" => &mut question.verb,
+        _ => return None,
+    })
 }

@@ -1,388 +1,387 @@
-//! Finds the type of an expression, what in it cannot be, and what it costs at most. Main function: [`Rule::check`]. Costs are reckoned as
-//! upstream does, more coarsely: <https://kubernetes.io/docs/reference/using-api/cel/#resource-constraints>.
+//! Finds the type of an expression and estimates its worst-case cost. Main function: [`Rule::check`].
+//! Spec: <https://kubernetes.io/docs/reference/using-api/cel/#estimated-cost-limits>.
+//!
+//! The checker is more lenient than upstream's: it does not check most function arguments, which fail at run time instead.
 
-use std::sync::Arc;
-
-use kube_cel::cel::common::ast::{ComprehensionExpr, EntryExpr, Expr, IdedExpr, LiteralValue, SelectExpr};
-
-use crate::functions::returned;
-use crate::sizes::WEIGH;
+use crate::ast::{Binding, CompileError, Comprehension, Element, Expr, Fold, Kind, Operator, Selection};
+use crate::estimate::{self, traversal};
+use crate::library::Function;
 use crate::types::Type;
-use crate::{Rule, TICK, TYPES};
+use crate::value::{TYPE_NAMES, Value};
+use crate::{Rule, regexp};
 
-/// What an expression is.
+/// Upstream's cost for creating a list and a map.
+const LIST_COST: u64 = 10;
+const MAP_COST: u64 = 30;
+
+/// Methods that only strings have.
+const STRING_METHODS: &[&str] = &[
+    "charAt",
+    "endsWith",
+    "find",
+    "findAll",
+    "lowerAscii",
+    "matches",
+    "replace",
+    "split",
+    "startsWith",
+    "substring",
+    "trim",
+    "upperAscii",
+];
+
+/// The result of checking an expression.
 #[derive(Clone, Debug)]
 pub struct Found<'a> {
-    /// Its type.
+    /// The type of its value.
     pub is: Type<'a>,
-    /// Steps that it takes at most.
+    /// Its estimated worst-case cost.
     pub cost: u64,
 }
 
-/// What cannot be, and the word at which it shows.
-struct Fault {
-    why: String,
-    word: String,
-}
+type Checked<T> = Result<T, CompileError>;
 
-struct Checker<'a> {
-    scope: Vec<(String, Type<'a>)>,
+struct Checker<'e, 'a> {
+    scope: Vec<(&'e str, Type<'a>)>,
     cost: u64,
 }
 
 impl Rule {
-    /// The type of the rule's outcome, given these variables. `text` is what it was read from.
+    /// Checks the expression against the types of its variables. `text` is its source.
     ///
     /// # Errors
-    /// What cannot be, and where.
+    /// The first type error, with its position.
     pub fn check<'a>(&self, text: &str, variables: &[(&str, Type<'a>)]) -> Result<Found<'a>, String> {
-        let scope = variables.iter().map(|(name, is)| ((*name).to_owned(), is.clone())).collect();
-        let mut checker = Checker { scope, cost: 0 };
-        let is = checker.tree(&self.tree).map_err(|fault| told(text, &fault))?;
-        Ok(Found { is, cost: checker.cost })
+        let mut checker = Checker { scope: variables.to_vec(), cost: 0 };
+        let is = checker.check(self.tree.as_ref().map_err(Clone::clone)?).map_err(|error| error.render(text))?;
+        Ok(Found { is: if is.is_dyn() { Type::Any } else { is }, cost: checker.cost })
     }
 }
 
-/// As compilers tell it: the place, the line and a mark below it.
-fn told(text: &str, Fault { why, word }: &Fault) -> String {
-    let is_name = |letter: Option<char>| letter.is_some_and(|letter| letter == '_' || letter.is_alphanumeric());
-    let whole = |(at, _): &(usize, &str)| {
-        let ends = is_name(word.chars().last()) && is_name(text[at + word.len()..].chars().next());
-        let begins = is_name(word.chars().next()) && is_name(text[..*at].chars().last());
-        !ends && !begins
-    };
-    let at = text.match_indices(word.as_str()).find(whole).map_or(0, |(at, _)| at);
-    let start = text[..at].rfind('\n').map_or(0, |end| end + 1);
-    let (number, column) = (text[..at].matches('\n').count() + 1, text[start..at].chars().count());
-    let line = text[start..].lines().next().unwrap_or_default();
-    format!("ERROR: <input>:{number}:{}: {why}\n | {line}\n | {}^", column + 1, ".".repeat(column))
+fn undeclared(at: usize, name: &str) -> CompileError {
+    CompileError::new(at, format!("undeclared reference to '{name}' (in container '')"))
 }
 
-fn fault<T>(why: String, word: &str) -> Result<T, Fault> {
-    Err(Fault { why, word: word.to_owned() })
+fn no_overload(at: usize, name: &str, is_method: bool, types: &[Type<'_>]) -> CompileError {
+    let mut types: Vec<String> = types.iter().take(8).map(ToString::to_string).collect();
+    let receiver = if is_method { types.remove(0) + "." } else { String::new() };
+    CompileError::new(
+        at,
+        format!("found no matching overload for '{name}' applied to '{receiver}({})'", types.join(", ")),
+    )
 }
 
-/// An operator as it is written.
-fn sign(name: &str) -> &str {
-    if name == "@in" { " in " } else { name.trim_matches(['_', '[', ']', '?', ':']) }
+fn is_bool(of: &Type<'_>) -> bool {
+    of.is_dyn() || matches!(of, Type::Bool)
 }
 
-fn no_overload<T>(name: &str, types: &[Type<'_>]) -> Result<T, Fault> {
-    let types: Vec<String> = types.iter().map(ToString::to_string).collect();
-    fault(format!("found no matching overload for '{name}' applied to '({})'", types.join(", ")), sign(name))
-}
-
-impl<'a> Checker<'a> {
-    fn spend(&mut self, steps: u64) {
-        self.cost = self.cost.saturating_add(steps);
+impl<'e, 'a> Checker<'e, 'a> {
+    fn spend(&mut self, units: u64) {
+        self.cost = self.cost.saturating_add(units);
     }
 
-    fn tree(&mut self, tree: &IdedExpr) -> Result<Type<'a>, Fault> {
-        Ok(match &tree.expr {
-            Expr::Unspecified => Type::Any,
-            Expr::Literal(value) => literal(value),
-            Expr::Ident(name) => {
-                self.spend(1);
-                self.variable(name)?
+    fn check(&mut self, expr: &'e Expr) -> Checked<Type<'a>> {
+        let at = expr.at;
+        match &*expr.kind {
+            Kind::Literal(value) => Ok(self.literal(value)),
+            Kind::Ident(name) => self.variable(at, name),
+            Kind::Select { operand, field, mode } => self.select(at, operand, field, *mode),
+            Kind::Index { operand, index, optional } => self.index(at, operand, index, *optional),
+            Kind::Not(operand) => self.unary(at, "!_", operand),
+            Kind::Negate(operand) => self.unary(at, "-_", operand),
+            Kind::Binary(operator, left, right) => self.binary(at, *operator, left, right),
+            Kind::Logic { decisive, operands } => self.logic(at, *decisive, operands),
+            Kind::Conditional(parts) => self.conditional(at, parts),
+            Kind::Call { name, function, is_method, arguments } => {
+                self.call(at, name, *function, *is_method, arguments)
             }
-            Expr::Select(select) => self.select(select)?,
-            Expr::List(list) => {
-                self.spend(10);
-                let types = list.elements.iter().map(|one| self.tree(one)).collect::<Result<Vec<_>, _>>()?;
-                let count = types.len() as u64;
-                Type::List(Arc::new(types.into_iter().reduce(Type::or).unwrap_or(Type::Any)), count)
-            }
-            Expr::Map(map) => {
-                self.spend(30);
-                let mut values = Vec::new();
-                for entry in &map.entries {
-                    if let EntryExpr::MapEntry(entry) = &entry.expr {
-                        self.tree(&entry.key)?;
-                        values.push(self.tree(&entry.value)?);
-                    }
-                }
-                let count = values.len() as u64;
-                Type::Map(Arc::new(values.into_iter().reduce(Type::or).unwrap_or(Type::Any)), count)
-            }
-            Expr::Struct(_) => Type::Any,
-            Expr::Comprehension(turns) => self.turns(turns)?,
-            Expr::Call(call) => match (&call.target, name_of(call.target.as_deref())) {
-                (Some(_), Some(prefix)) if self.variable(&prefix).is_err() => {
-                    self.call(&format!("{prefix}.{}", call.func_name), None, &call.args)?
-                }
-                (target, _) => self.call(&call.func_name, target.as_deref(), &call.args)?,
-            },
-        })
-    }
-
-    fn variable(&self, name: &str) -> Result<Type<'a>, Fault> {
-        match self.scope.iter().rev().find(|(known, _)| known == name) {
-            Some((_, is)) => Ok(is.clone()),
-            None if TYPES.contains(&name) => Ok(Type::Any),
-            None => fault(format!("undeclared reference to '{name}' (in container '')"), name),
+            Kind::List(items) => self.list(items),
+            Kind::Map(entries) => self.map(entries),
+            Kind::Comprehension(parts) => self.comprehension(parts),
+            Kind::Bind { name, value, body, mode } => self.bind(name, value, body, *mode),
         }
     }
 
-    fn select(&mut self, select: &SelectExpr) -> Result<Type<'a>, Fault> {
-        let of = self.tree(&select.operand)?;
+    fn check_all(&mut self, all: &'e [Expr]) -> Checked<Vec<Type<'a>>> {
+        let mut types = Vec::new();
+        for expr in all {
+            types.push(self.check(expr)?);
+        }
+        Ok(types)
+    }
+
+    /// The type and the cost of an expression, which is not added to the total.
+    fn apart(&mut self, expr: &'e Expr) -> Checked<(Type<'a>, u64)> {
+        let before = std::mem::take(&mut self.cost);
+        let found = self.check(expr)?;
+        Ok((found, std::mem::replace(&mut self.cost, before)))
+    }
+
+    fn literal(&mut self, value: &Value) -> Type<'a> {
+        match value {
+            Value::Null => Type::Null,
+            Value::Bool(_) => Type::Bool,
+            Value::Int(_) => Type::Int,
+            Value::Uint(_) => Type::Uint,
+            Value::Double(_) => Type::Double,
+            Value::String(text) => Type::Text(text.chars().count() as u64),
+            Value::Bytes(bytes) => Type::Bytes(bytes.len() as u64),
+            Value::List(list) => {
+                self.spend(LIST_COST);
+                let item = list.items.iter().map(|item| self.literal(item)).reduce(|all, item| all.or(&item));
+                Type::list(item.unwrap_or(Type::Sized(0)), list.items.len() as u64)
+            }
+            _ => Type::Sized(1),
+        }
+    }
+
+    fn variable(&mut self, at: usize, name: &str) -> Checked<Type<'a>> {
         self.spend(1);
-        let found = member(of, &select.field)?;
-        Ok(if select.test { Type::Bool } else { found })
+        match self.scope.iter().rev().find(|(known, _)| *known == name) {
+            Some((_, is)) => Ok(is.clone()),
+            None if TYPE_NAMES.contains(&name) => Ok(Type::Sized(1)),
+            None => Err(undeclared(at, name)),
+        }
     }
 
-    /// `all`, `exists`, `map` and their like.
-    fn turns(&mut self, turns: &ComprehensionExpr) -> Result<Type<'a>, Fault> {
-        let over = self.tree(&turns.iter_range)?;
-        let accumulated = self.tree(&turns.accu_init)?;
-        let one = match &over {
-            Type::List(item, _) => Type::clone(item),
-            Type::Map(..) => Type::TEXT,
-            Type::Any | Type::Object(_) | Type::Optional(_) => Type::Any,
-            other => {
-                let why = format!(
-                    "expression of type '{other}' cannot be range of a comprehension (must be list, map, or dynamic)"
-                );
-                return fault(why, "");
-            }
-        };
-        let (depth, before) = (self.scope.len(), std::mem::take(&mut self.cost));
-        self.scope.push((turns.accu_var.clone(), accumulated));
-        self.scope.push((turns.iter_var.clone(), one));
-        self.tree(&turns.loop_cond)?;
-        let step = self.tree(&turns.loop_step)?;
-        let step = match step {
-            // What grows by a turn has at most as many items as there are turns.
-            Type::List(item, _) => Type::List(item, over.size()),
-            other => other,
-        };
-        self.cost = self.cost.saturating_mul(over.size()).saturating_add(before);
-        self.scope.truncate(depth);
-        self.scope.push((turns.accu_var.clone(), step));
-        let result = self.tree(&turns.result);
-        self.scope.truncate(depth);
-        result
+    fn select(&mut self, at: usize, operand: &'e Expr, field: &str, mode: Selection) -> Checked<Type<'a>> {
+        let of = self.check(operand)?;
+        self.spend((mode != Selection::Presence && !of.is_dyn()).into());
+        member(&of, field, mode).map_err(|message| CompileError::new(at, message))
     }
 
-    fn call(&mut self, name: &str, target: Option<&IdedExpr>, arguments: &[IdedExpr]) -> Result<Type<'a>, Fault> {
-        let (of, before) = (target.map(|target| self.tree(target)).transpose()?, self.scope.len());
-        let types = arguments.iter().map(|one| self.tree(one)).collect::<Result<Vec<_>, _>>()?;
-        debug_assert_eq!(before, self.scope.len());
-        if [TICK, WEIGH].contains(&name) {
-            return Ok(types.into_iter().next().unwrap_or(Type::Bool));
+    fn index(&mut self, at: usize, operand: &'e Expr, index: &'e Expr, optional: bool) -> Checked<Type<'a>> {
+        let types = [self.check(operand)?, self.check(index)?];
+        self.spend(1);
+        item(&types[0], optional).ok_or_else(|| no_overload(at, "_[_]", false, &types))
+    }
+
+    fn unary(&mut self, at: usize, name: &str, operand: &'e Expr) -> Checked<Type<'a>> {
+        let of = self.check(operand)?;
+        self.spend(1);
+        match name {
+            "!_" if is_bool(&of) => Ok(Type::Bool),
+            "-_" if of.is_dyn() || of.is_number() || matches!(of, Type::Duration) => Ok(of),
+            _ => Err(no_overload(at, name, false, &[of])),
         }
-        self.spend(price(name, of.as_ref(), &types));
-        if let Some(found) = operator(name, &types, arguments) {
-            return found;
+    }
+
+    fn binary(&mut self, at: usize, operator: Operator, left: &'e Expr, right: &'e Expr) -> Checked<Type<'a>> {
+        let types = [self.check(left)?, self.check(right)?];
+        self.spend(operator_cost(operator, &types, [left, right]));
+        operator_result(operator, &types).ok_or_else(|| no_overload(at, operator.name(), false, &types))
+    }
+
+    fn logic(&mut self, at: usize, decisive: bool, operands: &'e [Expr]) -> Checked<Type<'a>> {
+        let types = self.check_all(operands)?;
+        match types.windows(2).find(|pair| !pair.iter().all(is_bool)) {
+            Some(pair) => Err(no_overload(at, if decisive { "_||_" } else { "_&&_" }, false, pair)),
+            None => Ok(Type::Bool),
         }
-        match returned(name, of.as_ref().or(types.first()), of.is_some()) {
-            Ok(Some(is)) => Ok(is),
-            Ok(None) => fault(format!("undeclared reference to '{name}' (in container '')"), name),
-            Err(()) => {
-                let all: Vec<String> = types.iter().map(ToString::to_string).collect();
-                let on = of.map_or_else(String::new, |of| format!("{of}."));
-                fault(format!("found no matching overload for '{name}' applied to '{on}({})'", all.join(", ")), name)
-            }
+    }
+
+    fn conditional(&mut self, at: usize, [condition, then, otherwise]: &'e [Expr; 3]) -> Checked<Type<'a>> {
+        let (condition, then, otherwise) = (self.check(condition)?, self.apart(then)?, self.apart(otherwise)?);
+        self.spend(then.1.max(otherwise.1));
+        if !is_bool(&condition) {
+            return Err(no_overload(at, "_?_:_", false, &[condition, then.0, otherwise.0]));
         }
+        Ok(then.0.or(&otherwise.0))
+    }
+
+    fn call(
+        &mut self,
+        at: usize,
+        name: &str,
+        function: Option<&Function>,
+        is_method: bool,
+        arguments: &'e [Expr],
+    ) -> Checked<Type<'a>> {
+        let function = function.ok_or_else(|| undeclared(at, name))?;
+        let types = self.check_all(arguments)?;
+        check_arguments(at, name, is_method, &types, arguments)?;
+        self.spend(estimate::call_cost(name, &types));
+        Ok(estimate::result(name, function.returns, &types, arguments))
+    }
+
+    /// Checks an item or a map value, and merges its type into that of the previous ones.
+    fn element(&mut self, element: &'e Element, merged: &mut Option<Type<'a>>) -> Checked<()> {
+        let found = self.check(&element.value)?;
+        let found = found.inner().filter(|_| element.optional).unwrap_or(&found);
+        *merged = Some(merged.as_ref().map_or_else(|| found.clone(), |merged| merged.or(found)));
+        Ok(())
+    }
+
+    fn list(&mut self, items: &'e [Element]) -> Checked<Type<'a>> {
+        self.spend(LIST_COST);
+        let mut merged = None;
+        for item in items {
+            self.element(item, &mut merged)?;
+        }
+        Ok(Type::list(merged.unwrap_or(Type::Sized(0)), items.len() as u64))
+    }
+
+    fn map(&mut self, entries: &'e [(Expr, Element)]) -> Checked<Type<'a>> {
+        self.spend(MAP_COST);
+        let mut merged = None;
+        for (key, value) in entries {
+            self.check(key)?;
+            self.element(value, &mut merged)?;
+        }
+        Ok(Type::map(merged.unwrap_or(Type::Sized(0)), entries.len() as u64))
+    }
+
+    fn bind(&mut self, name: &'e str, value: &'e Expr, body: &'e Expr, mode: Binding) -> Checked<Type<'a>> {
+        let value = self.check(value)?;
+        self.spend(LIST_COST);
+        self.scope.push((name, value.inner().filter(|_| mode != Binding::Plain).unwrap_or(&value).clone()));
+        let found = self.check(body)?;
+        self.scope.pop();
+        Ok(if mode == Binding::OptMap { Type::optional(found) } else { found })
+    }
+
+    fn comprehension(&mut self, parts: &'e Comprehension) -> Checked<Type<'a>> {
+        let range = self.check(&parts.range)?;
+        self.iterate(parts, &range)
+    }
+
+    fn iterate(&mut self, parts: &'e Comprehension, range: &Type<'a>) -> Checked<Type<'a>> {
+        let outer = self.scope.len();
+        let (first, second) = loop_variables(parts, range)?;
+        self.scope.push((&parts.first, first));
+        self.scope.extend(parts.second.as_deref().map(|name| (name, second)));
+        let filter = parts.filter.as_ref().map(|filter| self.apart(filter)).transpose()?;
+        let (body, body_cost) = self.apart(&parts.body)?;
+        self.scope.truncate(outer);
+        let (result, once, each) = fold_result(parts.fold, range, body);
+        let each = body_cost.saturating_add(filter.map_or(0, |(_, cost)| cost)).saturating_add(each);
+        self.spend(each.saturating_mul(range.size()).saturating_add(once));
+        Ok(result)
     }
 }
 
-/// `math` of `math.greatest(...)`.
-fn name_of(target: Option<&IdedExpr>) -> Option<String> {
-    match &target?.expr {
-        Expr::Ident(name) => Some(name.clone()),
-        _ => None,
-    }
-}
-
-fn literal<'a>(value: &LiteralValue) -> Type<'a> {
-    match value {
-        LiteralValue::Boolean(_) => Type::Bool,
-        LiteralValue::Bytes(_) => Type::Bytes(64),
-        LiteralValue::Double(_) => Type::Double,
-        LiteralValue::Int(_) => Type::Int,
-        LiteralValue::UInt(_) => Type::Uint,
-        LiteralValue::Null => Type::Null,
-        LiteralValue::String(text) => Type::Text(text.inner().chars().count() as u64),
-    }
-}
-
-fn member<'a>(of: Type<'a>, name: &str) -> Result<Type<'a>, Fault> {
-    match of {
-        Type::Any => Ok(Type::Any),
-        Type::Map(values, _) => Ok(Type::clone(&values)),
-        Type::Object(object) => match object.field(name) {
-            Some(is) => Ok(is),
-            None => fault(format!("undefined field '{name}'"), &format!(".{name}")),
-        },
-        Type::Optional(value) => Ok(Type::Optional(Arc::new(member(Type::clone(&value), name)?))),
-        other => fault(format!("type '{other}' does not support field selection"), &format!(".{name}")),
-    }
-}
-
-/// What an operator makes of these; `None`: it is none.
-fn operator<'a>(name: &str, types: &[Type<'a>], arguments: &[IdedExpr]) -> Option<Result<Type<'a>, Fault>> {
-    let refuse = || no_overload(name, types);
-    let all = |may: fn(&Type<'_>) -> bool| types.iter().all(|one| matches!(one, Type::Any) || may(one));
-    let (first, second) = (types.first()?, types.get(1).unwrap_or(&Type::Any));
-    Some(match name {
-        "_&&_" | "_||_" | "!_" | "@not_strictly_false" if all(|one| matches!(one, Type::Bool)) => Ok(Type::Bool),
-        "_==_" | "_!=_" if first.agrees(second) => Ok(Type::Bool),
-        "_<_" | "_<=_" | "_>_" | "_>=_" if all(|one| one.is_number()) || first.agrees(second) => Ok(Type::Bool),
-        "_+_" => match (first, second) {
-            (Type::Text(one), Type::Text(other)) => Ok(Type::Text(one.saturating_add(*other))),
-            (Type::List(_, one), Type::List(_, more)) => match first.clone().or(second.clone()) {
-                Type::List(item, _) => Ok(Type::List(item, one.saturating_add(*more))),
-                other => Ok(other),
-            },
-            (Type::Time, Type::Duration) | (Type::Duration, Type::Time) => Ok(Type::Time),
-            _ if first.agrees(second) && !matches!(first, Type::Bool | Type::Map(..) | Type::Object(_)) => {
-                Ok(if matches!(first, Type::Any) { second.clone() } else { first.clone() })
-            }
-            _ => refuse(),
-        },
-        "_-_" => match (first, second) {
-            (Type::Time, Type::Time) => Ok(Type::Duration),
-            (Type::Time, Type::Duration) => Ok(Type::Time),
-            _ if first.agrees(second) && all(|one| one.is_number() || matches!(one, Type::Duration)) => {
-                Ok(first.clone())
-            }
-            _ => refuse(),
-        },
-        "_*_" | "_/_" | "_%_" if first.agrees(second) && all(|one| one.is_number()) => Ok(first.clone()),
-        "-_" if all(|one| one.is_number() || matches!(one, Type::Duration)) => Ok(first.clone()),
-        "_?_:_" if matches!(first, Type::Any | Type::Bool) => {
-            Ok(second.clone().or(types.get(2).cloned().unwrap_or(Type::Any)))
+fn loop_variables<'a>(parts: &Comprehension, range: &Type<'a>) -> Checked<(Type<'a>, Type<'a>)> {
+    Ok(match range {
+        Type::List(item, _) if parts.second.is_some() => (Type::Int, Type::clone(item)),
+        Type::List(item, _) => (Type::clone(item), Type::Null),
+        // A schema cannot limit the length of a key, and upstream counts it as zero.
+        Type::Map(value, _) if matches!(*parts.range.kind, Kind::Map(_)) => (Type::Sized(0), Type::clone(value)),
+        Type::Map(value, _) => (Type::Text(0), Type::clone(value)),
+        Type::Any | Type::Sized(_) | Type::Object(_) | Type::Optional(_) => {
+            (Type::Sized(range.size()), Type::Sized(range.size()))
         }
-        "@in" => match second {
-            Type::List(item, _) if !first.agrees(item) => refuse(),
-            Type::Any | Type::List(..) | Type::Map(..) => Ok(Type::Bool),
-            _ => refuse(),
-        },
-        "_[_]" => item(first).map_or_else(refuse, Ok),
-        "_[?_]" => item(first).map_or_else(refuse, |item| Ok(Type::Optional(Arc::new(item)))),
-        "_?._" => match &arguments.get(1)?.expr {
-            Expr::Literal(LiteralValue::String(field)) => {
-                member(first.clone(), field.inner()).map(|found| match found {
-                    found @ Type::Optional(_) => found,
-                    found => Type::Optional(Arc::new(found)),
-                })
-            }
-            _ => Ok(Type::Any),
-        },
-        _ if name.starts_with(['_', '!', '-', '@']) => refuse(),
-        _ => return None,
+        other => {
+            let message = format!(
+                "expression of type '{other}' cannot be range of a comprehension (must be list, map, or dynamic)"
+            );
+            return Err(CompileError::new(parts.range.at, message));
+        }
     })
 }
 
-fn item<'a>(of: &Type<'a>) -> Option<Type<'a>> {
-    match of {
-        Type::List(item, _) | Type::Map(item, _) => Some(Type::clone(item)),
-        Type::Any | Type::Object(_) => Some(Type::Any),
-        Type::Optional(value) => item(value),
-        _ => None,
+/// The type of a comprehension, and what upstream's expansion of the macro costs: once, and in each iteration.
+fn fold_result<'a>(fold: Fold, range: &Type<'a>, body: Type<'a>) -> (Type<'a>, u64, u64) {
+    match fold {
+        Fold::All => (Type::Bool, 1, 3),
+        Fold::Exists => (Type::Bool, 1, 4),
+        Fold::ExistsOne => (Type::Bool, 2, 2),
+        Fold::List => (Type::list(body, range.size()), LIST_COST + 1, LIST_COST + 2),
+        Fold::SortBy => (range.clone(), LIST_COST + 1, LIST_COST + 2),
+        Fold::Map => (Type::map(body, range.size()), MAP_COST + 1, 3),
+        Fold::MapEntries => (Type::Sized(range.size()), MAP_COST + 1, 2),
     }
 }
 
-/// Steps of a call beside those of its arguments: reading a text takes one for ten characters.
-fn price(name: &str, of: Option<&Type<'_>>, arguments: &[Type<'_>]) -> u64 {
-    let read = |one: &Type<'_>| one.size() / 10 + 1;
-    let all = || of.into_iter().chain(arguments);
-    match name {
-        "_==_" | "_!=_" => all().filter(|one| !matches!(one, Type::Any)).map(read).min().unwrap_or(1),
-        "_<_" | "_<=_" | "_>_" | "_>=_" => all().map(read).min().unwrap_or(1),
-        "_+_" if all().any(|one| matches!(one, Type::Text(_))) => all().map(read).sum(),
-        "@in" | "isSorted" | "sum" | "min" | "max" | "indexOf" | "lastIndexOf" => {
-            all().map(Type::size).max().unwrap_or(1)
-        }
-        "contains" => all().map(read).fold(1, u64::saturating_mul),
-        "matches" | "find" | "findAll" => all().map(read).fold(1, u64::saturating_mul),
-        "startsWith" | "endsWith" => arguments.iter().map(read).sum(),
-        "replace" => all().map(read).fold(1, u64::saturating_mul),
-        "lowerAscii" | "upperAscii" | "split" | "substring" | "trim" | "join" | "url" | "quantity" => {
-            all().map(read).sum()
-        }
-        _ => 1,
+fn check_arguments(at: usize, name: &str, is_method: bool, types: &[Type<'_>], arguments: &[Expr]) -> Checked<()> {
+    let first = types.first().unwrap_or(&Type::Any);
+    let needs_string = is_method && STRING_METHODS.contains(&name) && !first.agrees(&Type::TEXT);
+    let has_no_size = name == "size" && (first.is_number() || matches!(first, Type::Bool | Type::Null));
+    if needs_string || has_no_size {
+        return Err(no_overload(at, name, is_method, types));
+    }
+    if let ("matches" | "find" | "findAll", [_, pattern, ..]) = (name, arguments)
+        && let Kind::Literal(Value::String(text)) = &*pattern.kind
+    {
+        regexp::validate(text).map_err(|why| CompileError::new(pattern.at, why))?;
+    }
+    Ok(())
+}
+
+/// The type inside an optional, and whether there was one.
+fn unwrap_optional<'t, 'a>(of: &'t Type<'a>) -> (&'t Type<'a>, bool) {
+    if let Type::Optional(inner) = of { (inner, true) } else { (of, false) }
+}
+
+fn member<'a>(of: &Type<'a>, name: &str, mode: Selection) -> Result<Type<'a>, String> {
+    let (of, was_optional) = unwrap_optional(of);
+    let found = match of {
+        Type::Any | Type::Sized(_) => of.clone(),
+        Type::Map(values, _) => Type::clone(values),
+        Type::Object(object) => object.field(name).ok_or_else(|| format!("undefined field '{name}'"))?,
+        other => return Err(format!("type '{other}' does not support field selection")),
+    };
+    Ok(match mode {
+        Selection::Presence => Type::Bool,
+        Selection::Plain if !was_optional => found,
+        _ => Type::optional(found),
+    })
+}
+
+fn item<'a>(of: &Type<'a>, optional: bool) -> Option<Type<'a>> {
+    let (of, was_optional) = unwrap_optional(of);
+    let found = match of {
+        Type::List(item, _) | Type::Map(item, _) => Type::clone(item),
+        Type::Any | Type::Sized(_) | Type::Object(_) => Type::Sized(of.size()),
+        _ => return None,
+    };
+    Some(if optional || was_optional { Type::optional(found) } else { found })
+}
+
+fn operator_cost(operator: Operator, types: &[Type<'_>; 2], operands: [&Expr; 2]) -> u64 {
+    let [left, right] = types;
+    let is_text = |of: &Type<'_>| of.is_dyn() || matches!(of, Type::Text(_) | Type::Bytes(_));
+    // Upstream takes the size of a number or boolean in a schema as zero, so comparing one is free.
+    let is_scalar_field = |(of, expr): (&Type<'_>, &Expr)| {
+        let is_path =
+            matches!(*expr.kind, Kind::Ident(_) | Kind::Select { mode: Selection::Plain, .. } | Kind::Index { .. });
+        is_path && (of.is_number() || matches!(of, Type::Bool))
+    };
+    match operator {
+        Operator::Equal | Operator::NotEqual if types.iter().zip(operands).any(is_scalar_field) => 0,
+        Operator::Equal | Operator::NotEqual => traversal(left.size().min(right.size())),
+        Operator::In if matches!(right, Type::List(..)) => right.size(),
+        Operator::In => 1,
+        _ if !types.iter().all(is_text) => 1,
+        Operator::Add => traversal(left.size().saturating_add(right.size())),
+        Operator::Subtract | Operator::Multiply | Operator::Divide | Operator::Remainder => 1,
+        _ => traversal(left.size().min(right.size())),
+    }
+}
+
+fn operator_result<'a>(operator: Operator, [left, right]: &[Type<'a>; 2]) -> Option<Type<'a>> {
+    use Operator::{Add, Divide, Equal, In, Multiply, NotEqual, Remainder, Subtract};
+    let (known, agree) = (if left.is_dyn() { right } else { left }, left.agrees(right));
+    let sum = left.size().saturating_add(right.size());
+    match (operator, left, right) {
+        (Equal | NotEqual, ..) => agree.then_some(Type::Bool),
+        (In, _, Type::List(item, _)) => left.agrees(item).then_some(Type::Bool),
+        (In, ..) => (right.is_dyn() || matches!(right, Type::Map(..))).then_some(Type::Bool),
+        (Add, Type::List(..), Type::List(..)) => left.or(right).inner().map(|item| Type::list(item.clone(), sum)),
+        (Add | Subtract, Type::Time, Type::Duration) | (Add, Type::Duration, Type::Time) => Some(Type::Time),
+        (Subtract, Type::Time, Type::Time) => Some(Type::Duration),
+        (Add | Subtract | Multiply | Divide | Remainder, ..) => match (operator, known) {
+            _ if !agree => None,
+            (_, Type::Int | Type::Uint | Type::Double) => Some(known.clone()),
+            (Add | Subtract, Type::Duration) if !left.is_dyn() && !right.is_dyn() => Some(Type::Duration),
+            (Add | Subtract, Type::Duration | Type::Time) if left.is_dyn() || right.is_dyn() => Some(Type::Sized(1)),
+            (Add, Type::Text(_)) => Some(Type::Text(sum)),
+            (Add, Type::Bytes(_)) => Some(Type::Bytes(sum)),
+            (Add, Type::List(..)) | (_, Type::Any | Type::Sized(_)) => Some(Type::Sized(sum)),
+            _ => None,
+        },
+        _ => (agree || (left.is_number() && right.is_number())).then_some(Type::Bool),
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-    use crate::types::Object;
-
-    fn schema() -> Value {
-        let spec = json!({ "type": "object", "properties": {
-            "replicas": { "type": "integer" }, "ratio": { "type": "number" }, "name": { "type": "string", "maxLength": 10 },
-            "names": { "type": "array", "maxItems": 5, "items": { "type": "string", "maxLength": 10 } },
-            "free": { "type": "array", "items": { "type": "array", "items": { "type": "string" } } },
-            "labels": { "type": "object", "additionalProperties": { "type": "string" } },
-            "port": { "x-kubernetes-int-or-string": true }, "until": { "type": "string", "format": "date-time" },
-            "a-b": { "type": "boolean" }, "any": { "type": "object", "x-kubernetes-preserve-unknown-fields": true },
-        } });
-        json!({ "type": "object", "properties": { "spec": spec } })
-    }
-
-    fn check(text: &str) -> Result<(String, u64), String> {
-        let schema = schema();
-        let found = Rule::read(text).unwrap().check(text, &[("self", Type::Object(Object::Whole(&schema)))])?;
-        Ok((found.is.to_string(), found.cost))
-    }
-
-    #[test]
-    fn expressions_have_types() {
-        for (text, is) in [
-            ("self.spec.replicas + 1", "int"),
-            ("self.metadata.name", "string"),
-            ("self.spec.names.map(n, n.size())", "list(int)"),
-            ("self.spec.names.filter(n, n != 'a')", "list(string)"),
-            ("self.spec.names.all(n, n in ['a', self.kind])", "bool"),
-            ("has(self.spec.labels) && self.spec.labels.all(k, self.spec.labels[k] != '')", "bool"),
-            ("self.spec.until < timestamp('2027-01-01T00:00:00Z')", "bool"),
-            ("self.spec.port == 80 || self.spec.port == 'http'", "bool"),
-            ("self.spec.a__dash__b ? 1 : 2", "int"),
-            ("self.spec.any.thing.x > 1", "bool"),
-            ("math.greatest(1, 2) == 2", "bool"),
-            ("self.spec.?name.orValue('')", "dyn"),
-            ("self.spec.replicas >= self.spec.ratio", "bool"),
-            ("self.spec.names.exists_one(n, n == 'a')", "bool"),
-        ] {
-            assert_eq!(check(text).map(|(found, _)| found).as_deref(), Ok(is), "{text}");
-        }
-    }
-
-    #[test]
-    fn what_cannot_be_is_told_with_its_place() {
-        for (text, why) in [
-            (
-                "self.spec.size == 1",
-                "ERROR: <input>:1:10: undefined field 'size'\n | self.spec.size == 1\n | .........^",
-            ),
-            ("other > 1", "<input>:1:1: undeclared reference to 'other' (in container '')"),
-            (
-                "true &&\nself.spec.name == 1",
-                "<input>:2:16: found no matching overload for '_==_' applied to '(string, int)'",
-            ),
-            ("self.spec.ratio == 1", "found no matching overload for '_==_' applied to '(double, int)'"),
-            (
-                "self.spec.replicas.startsWith('a')",
-                "found no matching overload for 'startsWith' applied to 'int.(string)'",
-            ),
-            ("self.metadata.labels.size() == 0", "undefined field 'labels'"),
-            ("self.spec.name.x == 1", "type 'string' does not support field selection"),
-            ("self.spec.names.foo()", "undeclared reference to 'foo'"),
-            ("has(self.spec.other)", "undefined field 'other'"),
-        ] {
-            let told = check(text).unwrap_err();
-            assert!(told.contains(why), "{text}: {told}");
-        }
-    }
-
-    #[test]
-    fn loops_cost_what_their_lists_may_hold() {
-        let cost = |text: &str| check(text).unwrap().1;
-        assert!(cost("self.spec.names.all(n, n != 'a')") < 100);
-        assert!(cost("self.spec.free.all(a, self.spec.free.all(b, a == b))") > 1_000_000_000);
-    }
-}
+mod tests;

@@ -1,100 +1,132 @@
-//! Values as rules see them, and what comes of rules. Main type: [`Datum`].
+//! The values that callers pass to expressions and get back from them. Main type: [`Datum`].
 
-use std::collections::HashMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use kube_cel::cel::Value;
-use kube_cel::cel::objects::{Key, Map};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value as Json;
 
-use crate::{Rule, Steps, authorizer};
+use crate::authorizer::{Ask, Authorizer, Question};
+use crate::library::{Semver, parse_duration, parse_quantity, parse_timestamp};
+use crate::value::{List, Lookup, Map, Value};
+use crate::{Steps, compare};
 
-/// A value that a rule sees, or what comes of it.
-#[derive(Clone, Debug, PartialEq)]
+/// The largest weight that is converted to JSON, where shared parts are copied. The largest stored object weighs less.
+const JSON_WEIGHT_MAX: u64 = 8 << 20;
+
+/// A CEL value. Cloning one takes constant time.
+#[derive(Clone, Debug)]
 pub struct Datum(pub(crate) Value);
 
+/// CEL's `==`.
+impl PartialEq for Datum {
+    fn eq(&self, other: &Self) -> bool {
+        Steps::new(i64::MAX).metered(u64::MAX, |meter| compare::equal(meter, &self.0, &other.0)) == Ok(true)
+    }
+}
+
 impl Datum {
-    /// Nothing.
+    /// `null`.
     pub const NULL: Self = Self(Value::Null);
 
-    /// A whole number.
+    /// An `int`.
     #[must_use]
     pub fn int(number: i64) -> Self {
         Self(Value::Int(number))
     }
 
-    /// Any number.
+    /// A `double`.
     #[must_use]
     pub fn double(number: f64) -> Self {
-        Self(Value::Float(number))
+        Self(Value::Double(number))
     }
 
-    /// `true` or `false`.
+    /// A `bool`.
     #[must_use]
     pub fn bool(is: bool) -> Self {
         Self(Value::Bool(is))
     }
 
-    /// A text.
+    /// A `string`.
     #[must_use]
     pub fn text(text: &str) -> Self {
-        Self(Value::String(Arc::new(text.to_owned())))
+        Self(Value::text(text))
     }
 
-    /// A time in RFC 3339; `None` where it is none.
+    /// A timestamp from RFC 3339, or `None` if the text is invalid.
     #[must_use]
     pub fn time(text: &str) -> Option<Self> {
-        chrono::DateTime::parse_from_rfc3339(text).ok().map(|time| Self(Value::Timestamp(time)))
+        parse_timestamp(text).map(|time| Self(Value::Timestamp(time)))
     }
 
-    /// A span of time as Go writes it, `1h30m`; `None` where it is none.
+    /// A duration such as `1h30m`, or `None` if the text is invalid.
     #[must_use]
     pub fn duration(text: &str) -> Option<Self> {
-        static READ: Made = Made::new(|| Rule::read("duration(value)"));
-        Self::of(&READ, &[("value", &Self::text(text))]).ok()
+        parse_duration(text).map(|nanos| Self(Value::Duration(nanos)))
     }
 
-    /// A quantity, `1Gi`; nothing where it is none.
+    /// A quantity such as `1Gi`, or `null` if the text is invalid.
     #[must_use]
     pub fn quantity(text: &str) -> Self {
-        static READ: Made = Made::new(|| Rule::read("quantity(value)"));
-        Self::of(&READ, &[("value", &Self::text(text))]).unwrap_or(Self::NULL)
+        parse_quantity(text).map_or(Self::NULL, |nanos| Self(Value::Quantity(nanos.into())))
     }
 
-    /// A version, `1.2.3`; nothing where it is none.
+    /// A semantic version, or `null` if the text is invalid.
     #[must_use]
     pub fn version(text: &str) -> Self {
-        static READ: Made = Made::new(|| Rule::read("semver(value)"));
-        Self::of(&READ, &[("value", &Self::text(text))]).unwrap_or(Self::NULL)
+        Semver::parse(text, false).map_or(Self::NULL, |version| Self(Value::Semver(version.into())))
     }
 
-    /// Bytes from base64; `None` where it is none.
+    /// Bytes from base64, or `None` if the text is invalid.
     #[must_use]
     pub fn bytes(text: &str) -> Option<Self> {
-        static READ: Made = Made::new(|| Rule::read("base64.decode(value)"));
-        Self::of(&READ, &[("value", &Self::text(text))]).ok()
-    }
-
-    fn of(rule: &Made, variables: &[(&str, &Self)]) -> Result<Self, String> {
-        rule.as_ref().map_err(Clone::clone)?.ask(variables, &Steps::new(1))
+        STANDARD.decode(text).ok().map(|bytes| Self(Value::Bytes(bytes.into())))
     }
 
     /// A list.
     #[must_use]
     pub fn list(items: impl IntoIterator<Item = Self>) -> Self {
-        Self(Value::List(Arc::new(items.into_iter().map(|item| item.0).collect())))
+        Self(Value::list(items.into_iter().map(|item| item.0).collect()))
     }
 
-    /// An object or a map.
+    /// A list that equals any list of the same items in another order.
+    #[must_use]
+    pub fn unordered_list(items: impl IntoIterator<Item = Self>) -> Self {
+        Self(Value::List(List::new(items.into_iter().map(|item| item.0).collect(), true)))
+    }
+
+    /// A map.
     #[must_use]
     pub fn map(entries: impl IntoIterator<Item = (String, Self)>) -> Self {
-        let entries = entries.into_iter().map(|(key, value)| (Key::String(Arc::new(key)), value.0));
-        Self(Value::Map(Map { map: Arc::new(entries.collect::<HashMap<_, _>>()) }))
+        Self::with_lookup(entries, Lookup::Exact)
     }
 
-    /// Any JSON, of which nothing is known.
+    /// A map that returns `default` for any key that it does not contain.
     #[must_use]
-    pub fn json(value: &serde_json::Value) -> Self {
-        use serde_json::Value as Json;
+    pub fn map_with_default(entries: impl IntoIterator<Item = (String, Self)>, default: Self) -> Self {
+        Self::with_lookup(entries, Lookup::Default(default.0))
+    }
+
+    /// An object whose field names are [escaped](crate::names::escaped). A reserved word also selects its field unescaped.
+    #[must_use]
+    pub fn object(fields: impl IntoIterator<Item = (String, Self)>) -> Self {
+        Self::with_lookup(fields, Lookup::Escaped)
+    }
+
+    fn with_lookup(entries: impl IntoIterator<Item = (String, Self)>, lookup: Lookup) -> Self {
+        let entries = entries.into_iter().map(|(key, value)| (Value::text(&key), value.0));
+        Self(Value::Map(Map::new(entries.collect(), lookup)))
+    }
+
+    /// A map value that raises this error when an expression reads it.
+    #[must_use]
+    pub fn error(message: &str) -> Self {
+        Self(Value::Error(message.into()))
+    }
+
+    /// JSON without a schema.
+    #[must_use]
+    pub fn json(value: &Json) -> Self {
         match value {
             Json::Null => Self::NULL,
             Json::Bool(is) => Self::bool(*is),
@@ -103,69 +135,75 @@ impl Datum {
             }
             Json::String(text) => Self::text(text),
             Json::Array(items) => Self::list(items.iter().map(Self::json)),
-            Json::Object(fields) => Self::map(fields.iter().map(|(name, value)| (name.clone(), Self::json(value)))),
+            Json::Object(fields) => {
+                let entries = fields.iter().map(|(name, value)| (Value::text(name), Self::json(value).0));
+                Self(Value::Map(Map::new(entries.collect(), Lookup::Exact)))
+            }
         }
     }
 
-    /// Who tells rules what the user may do.
+    /// The `authorizer` variable. `request` names the resource of `authorizer.requestResource`.
     #[must_use]
-    pub fn authorizer(ask: Arc<authorizer::Ask>) -> Self {
-        Self(Value::Opaque(Arc::new(authorizer::Authorizer { question: authorizer::Question::default(), ask })))
+    pub fn authorizer(ask: Arc<Ask>, request: Question) -> Self {
+        let new = |question, request_resource| {
+            Value::Authorizer(Arc::new(Authorizer { question, ask: ask.clone(), request_resource }))
+        };
+        Self(new(Question::default(), Some(new(request, None))))
     }
 
-    /// What may be there or not: `value.hasValue()`, `value.orValue(...)`.
+    /// `optional.of(value)` or `optional.none()`.
     #[must_use]
     pub fn optional(value: Option<&Self>) -> Self {
-        static SOME: Made = Made::new(|| Rule::read("optional.of(value)"));
-        static NONE: Made = Made::new(|| Rule::read("optional.none()"));
-        let made = match value {
-            Some(value) => Self::of(&SOME, &[("value", value)]),
-            None => Self::of(&NONE, &[]),
-        };
-        made.unwrap_or(Self::NULL)
+        Self(Value::optional(value.map(|value| value.0.clone())))
     }
 
-    /// As JSON.
+    /// Converts the value to JSON.
     ///
     /// # Errors
-    /// Where it holds what JSON has no form for.
-    pub fn to_json(&self) -> Result<serde_json::Value, String> {
+    /// The value is too large, or contains something that JSON cannot represent.
+    pub fn to_json(&self) -> Result<Json, String> {
+        if self.0.weight() > JSON_WEIGHT_MAX {
+            return Err(format!("the result is larger than {JSON_WEIGHT_MAX} bytes"));
+        }
         json(&self.0)
     }
 
-    /// What a condition comes to.
+    /// The value, if it is a `bool`.
     #[must_use]
     pub fn as_bool(&self) -> Option<bool> {
         if let Value::Bool(is) = self.0 { Some(is) } else { None }
     }
 
-    /// What a message comes to.
+    /// The value, if it is a `string`.
     #[must_use]
     pub fn as_text(&self) -> Option<&str> {
         if let Value::String(text) = &self.0 { Some(text) } else { None }
     }
+
+    /// The result of a `messageExpression`, if it is usable: a string of one line that is neither blank nor longer than 5 KiB.
+    #[must_use]
+    pub fn as_message(&self) -> Option<&str> {
+        const MESSAGE_MAX: usize = 5 << 10;
+        self.as_text().map(str::trim).filter(|text| (1..=MESSAGE_MAX).contains(&text.len()) && !text.contains('\n'))
+    }
 }
 
-/// A rule that makes a value for which the library has no other way, read once.
-type Made = LazyLock<Result<Rule, String>>;
-
-fn json(value: &Value) -> Result<serde_json::Value, String> {
-    use serde_json::Value as Json;
+fn json(value: &Value) -> Result<Json, String> {
     Ok(match value {
         Value::Null => Json::Null,
         Value::Bool(is) => (*is).into(),
         Value::Int(number) => (*number).into(),
-        Value::UInt(number) => (*number).into(),
-        Value::Float(number) => (*number).into(),
-        Value::String(text) => text.as_str().into(),
-        Value::List(items) => items.iter().map(json).collect::<Result<_, _>>()?,
-        Value::Map(Map { map }) => {
-            let entry = |(key, value): (&Key, &Value)| match key {
-                Key::String(key) => Ok((key.as_str().to_owned(), json(value)?)),
-                _ => Err("a key is no string".to_owned()),
+        Value::Uint(number) => (*number).into(),
+        Value::Double(number) => (*number).into(),
+        Value::String(text) => (**text).into(),
+        Value::List(list) => list.items.iter().map(json).collect::<Result<_, _>>()?,
+        Value::Map(map) => {
+            let entry = |(key, value): &(Value, Value)| match key {
+                Value::String(key) => Ok((key.to_string(), json(value)?)),
+                _ => Err("JSON keys must be strings".to_owned()),
             };
-            Json::Object(map.iter().map(entry).collect::<Result<_, _>>()?)
+            Json::Object(map.entries.iter().map(entry).collect::<Result<_, _>>()?)
         }
-        other => return Err(format!("{:?} has no form in JSON", other.type_of())),
+        other => return Err(format!("{} cannot be converted to JSON", other.type_name())),
     })
 }

@@ -1,10 +1,10 @@
 //! Which fields of a variable a rule looks at, so that only those are made for it. Main type: [`Seen`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 
-use kube_cel::cel::common::ast::{EntryExpr, Expr, IdedExpr, LiteralValue};
-
-use crate::Rule;
+use crate::ast::{Expr, Kind};
+use crate::{Rule, names};
 
 /// What is looked at of a value: all of it, or some fields.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -18,71 +18,34 @@ impl Seen {
     #[must_use]
     pub fn by<'a>(rules: impl IntoIterator<Item = &'a Rule>, variables: &[&str]) -> Self {
         let mut seen = Self::default();
-        rules.into_iter().for_each(|rule| seen.note(&rule.tree, variables));
+        rules.into_iter().flat_map(|rule| &rule.tree).for_each(|tree| seen.note(tree, variables));
         seen
     }
 
     /// What is looked at below a field; `None` where that field plays no part.
     #[must_use]
     pub fn below(&self, field: &str) -> Option<&Self> {
-        if self.whole { Some(self) } else { self.fields.get(field) }
+        if self.whole { Some(self) } else { self.fields.get(&*key(field)) }
     }
 
-    fn note(&mut self, tree: &IdedExpr, variables: &[&str]) {
-        if let Some(path) = path(tree, variables) {
-            let seen = path.into_iter().fold(self, |seen, field| seen.fields.entry(field.to_owned()).or_default());
-            seen.whole = true;
-            return;
+    fn note(&mut self, tree: &Expr, variables: &[&str]) {
+        let (mut base, mut path) = (tree, Vec::new());
+        while let Kind::Select { operand, field, .. } = &*base.kind {
+            path.push(key(field).into_owned());
+            base = operand;
         }
-        match &tree.expr {
-            Expr::Call(call) => {
-                call.target.iter().for_each(|target| self.note(target, variables));
-                call.args.iter().for_each(|argument| self.note(argument, variables));
+        match &*base.kind {
+            Kind::Ident(name) if variables.contains(&&**name) => {
+                path.into_iter().rev().fold(self, |seen, field| seen.fields.entry(field).or_default()).whole = true;
             }
-            Expr::Comprehension(turns) => {
-                [&turns.iter_range, &turns.accu_init, &turns.loop_cond, &turns.loop_step, &turns.result]
-                    .into_iter()
-                    .for_each(|part| self.note(part, variables));
-            }
-            Expr::List(list) => list.elements.iter().for_each(|element| self.note(element, variables)),
-            Expr::Select(select) => self.note(&select.operand, variables),
-            Expr::Map(map) => map.entries.iter().for_each(|entry| {
-                if let EntryExpr::MapEntry(entry) = &entry.expr {
-                    self.note(&entry.key, variables);
-                    self.note(&entry.value, variables);
-                }
-            }),
-            Expr::Struct(_) | Expr::Ident(_) | Expr::Unspecified | Expr::Literal(_) => {}
+            other => other.for_each_child(&mut |child| self.note(child, variables)),
         }
     }
 }
 
-/// Notes the texts that are written in an expression.
-pub(crate) fn texts(tree: &IdedExpr, found: &mut BTreeSet<String>) {
-    match &tree.expr {
-        Expr::Literal(LiteralValue::String(text)) => _ = found.insert(text.inner().to_owned()),
-        Expr::Call(call) => call.target.as_deref().into_iter().chain(&call.args).for_each(|part| texts(part, found)),
-        Expr::Comprehension(turns) => {
-            let parts = [&turns.iter_range, &turns.accu_init, &turns.loop_cond, &turns.loop_step, &turns.result];
-            parts.into_iter().for_each(|part| texts(part, found));
-        }
-        Expr::List(list) => list.elements.iter().for_each(|element| texts(element, found)),
-        Expr::Select(select) => texts(&select.operand, found),
-        _ => {}
-    }
-}
-
-/// The fields that lead from one of the variables to this place.
-fn path<'a>(tree: &'a IdedExpr, variables: &[&str]) -> Option<Vec<&'a str>> {
-    match &tree.expr {
-        Expr::Ident(name) => variables.contains(&name.as_str()).then(Vec::new),
-        Expr::Select(select) => {
-            let mut path = path(&select.operand, variables)?;
-            path.push(&select.field);
-            Some(path)
-        }
-        _ => None,
-    }
+/// `namespace` and `__namespace__` name the same field.
+fn key(field: &str) -> Cow<'_, str> {
+    if names::is_reserved(field) { names::escaped(field).into() } else { field.into() }
 }
 
 #[cfg(test)]
@@ -102,7 +65,8 @@ mod tests {
         let a = some.below("a").unwrap();
         assert!(a.below("b").is_some() && a.below("c").is_none());
         assert!(some.below("f").unwrap().below("any").is_some());
-        for whole in ["self == oldSelf", "self['a'] == 1", "size(self) > 1", "self.?a.hasValue()", "{'a': self}.a.b"] {
+        assert!(seen(&["self.?namespace.hasValue()"]).below("__namespace__").is_some());
+        for whole in ["self == oldSelf", "self['a'] == 1", "size(self) > 1", "{'a': self}.a.b"] {
             assert!(seen(&[whole]).below("any").is_some(), "{whole}");
         }
     }

@@ -1,5 +1,7 @@
-//! What values are, as far as it is known before a rule runs. Main type: [`Type`]. Schemas tell it: [`Type::of`].
+//! Static types, with the largest size that a value can have. Main type: [`Type`].
+//! Spec: <https://kubernetes.io/docs/reference/using-api/cel/#type-system-integration>.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -7,58 +9,59 @@ use serde_json::Value;
 
 use crate::names;
 
-/// Bytes of a request, which bound what nothing else does.
+/// Bytes of a request. They limit the size of a value whose schema has no limit.
 pub const REQUEST_BYTES: u64 = 3 << 20;
 
-/// A type. Sizes are the largest possible: of characters, items or entries.
+/// Levels of an inferred type. Deeper ones become `dyn`, so that operations on types take constant time and stack.
+const DEPTH_MAX: usize = 16;
+
+/// A type. Sizes are the largest possible number of bytes, items or entries.
 #[derive(Clone, Debug)]
 pub enum Type<'a> {
-    /// Nothing is known.
+    /// `dyn`.
     Any,
+    /// `dyn` of a known size, such as `x-kubernetes-int-or-string`. [`crate::Found`] reports it as [`Self::Any`].
+    Sized(u64),
     /// `null`.
     Null,
-    /// `true` or `false`.
+    /// `bool`.
     Bool,
-    /// A whole number.
+    /// `int`.
     Int,
-    /// One without a sign.
+    /// `uint`.
     Uint,
-    /// A number.
+    /// `double`.
     Double,
-    /// A text.
+    /// `string`.
     Text(u64),
-    /// Bytes.
+    /// `bytes`.
     Bytes(u64),
-    /// A span of time.
+    /// A duration.
     Duration,
-    /// A point in time.
+    /// A timestamp.
     Time,
-    /// What is of one type.
+    /// A list with items of one type.
     List(Arc<Self>, u64),
-    /// Free keys, and values of one type.
+    /// A map with values of one type.
     Map(Arc<Self>, u64),
-    /// Known fields.
+    /// An object with known fields.
     Object(Object<'a>),
     /// A value that may be missing.
     Optional(Arc<Self>),
 }
 
-/// An object whose fields are known.
-#[derive(Clone, Copy, Debug)]
+/// The fields of an object.
+#[derive(Clone, Debug)]
 pub enum Object<'a> {
-    /// By a schema.
-    Schema(&'a Value),
-    /// The same, of a whole object of Kubernetes.
-    Whole(&'a Value),
-    /// What rules see of its metadata.
-    Metadata,
-    /// By somebody else.
+    /// From a schema, by their escaped names.
+    Schema(Arc<BTreeMap<String, Type<'a>>>),
+    /// Provided by the caller.
     Other(&'a dyn Fields),
 }
 
-/// Who knows the fields of an object.
+/// An object type that is not described by an OpenAPI schema.
 pub trait Fields: fmt::Debug + Send + Sync {
-    /// Its name, for people.
+    /// The name of the type in error messages.
     fn name(&self) -> &str;
 
     /// The type of a field, if there is one.
@@ -66,51 +69,55 @@ pub trait Fields: fmt::Debug + Send + Sync {
 }
 
 impl<'a> Type<'a> {
-    /// A text of any length.
-    pub const TEXT: Self = Self::Text(REQUEST_BYTES);
+    /// A string of any length.
+    pub const TEXT: Self = Self::Text(REQUEST_BYTES - 2);
 
-    /// What an OpenAPI schema says of its values.
+    /// The type of the values of an OpenAPI schema.
     #[must_use]
-    pub fn of(schema: &'a Value) -> Self {
-        let flag = |name: &str| schema.get(name) == Some(&Value::Bool(true));
-        let said = |name: &str| schema.get(name).and_then(Value::as_str).unwrap_or_default();
-        let most = |name: &str, least: u64| {
-            schema.get(name).and_then(Value::as_u64).unwrap_or(REQUEST_BYTES / (least + 1)).min(REQUEST_BYTES)
-        };
-        if flag("x-kubernetes-int-or-string") {
-            return Self::Any;
-        }
-        let object =
-            if flag("x-kubernetes-embedded-resource") { Object::Whole(schema) } else { Object::Schema(schema) };
-        match said("type") {
-            "boolean" => Self::Bool,
-            "integer" => Self::Int,
-            "number" => Self::Double,
-            "string" => match said("format") {
-                "date-time" | "date" => Self::Time,
-                "duration" => Self::Duration,
-                "byte" => Self::Bytes(most("maxLength", 1)),
-                _ => Self::Text(longest(schema).unwrap_or_else(|| most("maxLength", 1))),
-            },
-            "array" => {
-                let items = schema.get("items").unwrap_or(&Value::Null);
-                Self::List(Arc::new(Self::of(items)), most("maxItems", least(items)))
-            }
-            "object" if schema.get("properties").is_some() => Self::Object(object),
-            "object" if flag("x-kubernetes-embedded-resource") => Self::Object(object),
-            "object" => match schema.get("additionalProperties").filter(|values| values.is_object()) {
-                Some(values) => Self::Map(Arc::new(Self::of(values)), most("maxProperties", least(values) + 2)),
-                None if flag("x-kubernetes-preserve-unknown-fields") => Self::Any,
-                None => Self::Object(object),
-            },
-            _ => Self::Any,
-        }
+    pub fn of(schema: &Value) -> Self {
+        describe(schema, false).0
     }
 
-    /// Whether values of both may be equal.
+    /// As [`Self::of`] for the root of a resource, which also has `apiVersion`, `kind` and `metadata`.
+    #[must_use]
+    pub fn of_resource(schema: &Value) -> Self {
+        describe(schema, true).0
+    }
+
+    pub(crate) fn list(item: Self, size: u64) -> Self {
+        Self::List(item.nested(), size)
+    }
+
+    pub(crate) fn map(value: Self, size: u64) -> Self {
+        Self::Map(value.nested(), size)
+    }
+
+    pub(crate) fn optional(value: Self) -> Self {
+        Self::Optional(value.nested())
+    }
+
+    fn nested(self) -> Arc<Self> {
+        let is_deep = std::iter::successors(Some(&self), |outer| outer.inner()).nth(DEPTH_MAX).is_some();
+        Arc::new(if is_deep { Self::Sized(self.size()) } else { self })
+    }
+
+    /// The type of the items, the values, or the optional value.
+    pub(crate) fn inner(&self) -> Option<&Self> {
+        if let Self::List(inner, _) | Self::Map(inner, _) | Self::Optional(inner) = self { Some(inner) } else { None }
+    }
+
+    pub(crate) fn is_dyn(&self) -> bool {
+        matches!(self, Self::Any | Self::Sized(_))
+    }
+
+    pub(crate) fn is_number(&self) -> bool {
+        matches!(self, Self::Int | Self::Uint | Self::Double)
+    }
+
+    /// Whether values of both types can be equal.
     pub(crate) fn agrees(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Any, _) | (_, Self::Any) => true,
+            _ if self.is_dyn() || other.is_dyn() => true,
             (Self::Null, other) | (other, Self::Null) => {
                 !matches!(other, Self::Bool | Self::Int | Self::Uint | Self::Double | Self::Text(_) | Self::Bytes(_))
             }
@@ -122,83 +129,138 @@ impl<'a> Type<'a> {
         }
     }
 
-    /// What a value of either is.
-    pub(crate) fn or(self, other: Self) -> Self {
+    /// The type of a value that has either type.
+    pub(crate) fn or(&self, other: &Self) -> Self {
+        let size = self.size().max(other.size());
         match (self, other) {
-            (Self::Text(one), Self::Text(other)) => Self::Text(one.max(other)),
-            // Of an empty list nothing is known, and nothing lost.
-            (Self::List(_, 0), list @ Self::List(..)) | (list @ Self::List(..), Self::List(_, 0)) => list,
-            (Self::List(one, most), Self::List(other, more)) => {
-                Self::List(Arc::new(Self::clone(&one).or(Self::clone(&other))), most.max(more))
-            }
-            (one @ (Self::Object(_) | Self::Map(..)), other) if one.agrees(&other) => one,
-            (one, other) if one.agrees(&other) && !matches!(one, Self::Any | Self::Null) => one,
-            _ => Self::Any,
+            (Self::Text(_), Self::Text(_)) => Self::Text(size),
+            (Self::Bytes(_), Self::Bytes(_)) => Self::Bytes(size),
+            // An empty literal says nothing about the items.
+            (Self::List(_, 0), full @ Self::List(..))
+            | (full @ Self::List(..), Self::List(_, 0))
+            | (Self::Map(_, 0), full @ (Self::Map(..) | Self::Object(_)))
+            | (full @ (Self::Map(..) | Self::Object(_)), Self::Map(_, 0)) => full.clone(),
+            (Self::List(one, _), Self::List(other, _)) => Self::list(one.or(other), size),
+            (Self::Map(one, _), Self::Map(other, _)) => Self::map(one.or(other), size),
+            (Self::Optional(one), Self::Optional(other)) => Self::optional(one.or(other)),
+            (Self::Object(one), Self::Object(other)) if !one.is(other) => Self::Sized(size),
+            _ if std::mem::discriminant(self) == std::mem::discriminant(other) && !self.is_dyn() => self.clone(),
+            _ => Self::Sized(size),
         }
     }
 
-    /// How much there may be of it.
+    /// The largest size of a value. Upstream counts an object as empty.
     pub(crate) fn size(&self) -> u64 {
         match self {
-            Self::Any => REQUEST_BYTES,
-            Self::Text(most) | Self::Bytes(most) | Self::List(_, most) | Self::Map(_, most) => *most,
+            Self::Any => REQUEST_BYTES - 2,
+            Self::Sized(most) | Self::Text(most) | Self::Bytes(most) | Self::List(_, most) | Self::Map(_, most) => {
+                *most
+            }
             Self::Optional(value) => value.size(),
+            Self::Object(_) => 0,
             _ => 1,
         }
-    }
-
-    pub(crate) fn is_number(&self) -> bool {
-        matches!(self, Self::Int | Self::Uint | Self::Double)
     }
 }
 
 impl<'a> Object<'a> {
-    /// The type of a field, if there is one.
     pub(crate) fn field(&self, name: &str) -> Option<Type<'a>> {
-        let of = |schema: &'a Value| {
-            let properties = schema.get("properties").and_then(Value::as_object);
-            let found = properties.into_iter().flatten().find(|(known, _)| names::escaped(known) == name);
-            found.map(|(_, schema)| Type::of(schema))
-        };
         match self {
-            Self::Whole(_) if name == "metadata" => Some(Type::Object(Object::Metadata)),
-            Self::Whole(_) if ["apiVersion", "kind"].contains(&name) => Some(Type::TEXT),
-            Self::Schema(schema) | Self::Whole(schema) => of(schema),
-            Self::Metadata => ["name", "generateName"].contains(&name).then_some(Type::TEXT),
+            Self::Schema(fields) if names::is_reserved(name) => fields.get(&names::escaped(name)).cloned(),
+            Self::Schema(fields) => fields.get(name).cloned(),
             Self::Other(fields) => fields.field(name),
         }
     }
+
+    fn is(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Schema(one), Self::Schema(other)) => Arc::ptr_eq(one, other),
+            (Self::Other(one), Self::Other(other)) => one.name() == other.name(),
+            _ => false,
+        }
+    }
 }
 
-/// Characters of the longest of the values that are allowed, if they are told.
-fn longest(schema: &Value) -> Option<u64> {
-    let allowed = schema.get("enum").and_then(Value::as_array)?;
-    allowed.iter().filter_map(Value::as_str).map(|one| one.chars().count() as u64).max()
-}
-
-/// Bytes that a value takes in a request at least.
+/// The fewest bytes that a value of a schema takes in a request.
 #[must_use]
 pub fn least(schema: &Value) -> u64 {
-    match schema.get("type").and_then(Value::as_str) {
-        Some("object") => {
-            let required = schema.get("required").and_then(Value::as_array).into_iter().flatten();
-            let field = |name: &Value| {
-                let name = name.as_str()?;
-                let defaulted = schema["properties"][name].get("default").is_some();
-                (!defaulted).then(|| name.len() as u64 + least(&schema["properties"][name]) + 4)
-            };
-            2 + required.filter_map(field).sum::<u64>()
-        }
-        Some("array" | "string") => 2,
-        Some("boolean") => 4,
-        _ => 1,
+    describe(schema, false).1
+}
+
+/// The type of a schema's values and their fewest bytes in JSON. Visits each part of the schema once.
+fn describe<'a>(schema: &Value, is_root: bool) -> (Type<'a>, u64) {
+    let flag = |name: &str| schema[name] == true;
+    let most = |name: &str, each: u64| schema[name].as_u64().unwrap_or((REQUEST_BYTES - 2) / each);
+    if flag("x-kubernetes-int-or-string") {
+        return (Type::Sized(string_size(schema)), 1);
     }
+    if is_root || flag("x-kubernetes-embedded-resource") {
+        return object(schema, true);
+    }
+    match schema["type"].as_str().unwrap_or_default() {
+        "boolean" => (Type::Bool, 4),
+        "integer" => (Type::Int, 1),
+        "number" => (Type::Double, 1),
+        "string" => match schema["format"].as_str().unwrap_or_default() {
+            "date-time" => (Type::Time, 21),
+            "date" => (Type::Time, 12),
+            "duration" => (Type::Duration, 3),
+            "byte" => (Type::Bytes(most("maxLength", 1)), 2),
+            _ => (Type::Text(string_size(schema)), 2),
+        },
+        "array" => {
+            // Each item is followed by a comma.
+            let (item, least) = describe(&schema["items"], false);
+            (Type::List(Arc::new(item), most("maxItems", least + 1)), 2)
+        }
+        "object" if schema["additionalProperties"].is_object() => {
+            // Each entry has a quoted key, a colon and a comma.
+            let (value, least) = describe(&schema["additionalProperties"], false);
+            (Type::Map(Arc::new(value), most("maxProperties", least + 6)), 2)
+        }
+        "object" if schema.get("properties").is_none() && flag("x-kubernetes-preserve-unknown-fields") => {
+            (Type::Sized(0), 2)
+        }
+        "object" => object(schema, false),
+        _ => (Type::Any, 1),
+    }
+}
+
+fn string_size(schema: &Value) -> u64 {
+    let longest = || schema["enum"].as_array()?.iter().filter_map(Value::as_str).map(|one| one.len() as u64).max();
+    // `maxLength` counts code points, which take up to four bytes.
+    let by_length = schema["maxLength"].as_u64().map(|length| length.saturating_mul(4));
+    by_length.or_else(longest).unwrap_or(REQUEST_BYTES - 2)
+}
+
+fn object<'a>(schema: &Value, is_resource: bool) -> (Type<'a>, u64) {
+    let required: BTreeSet<&str> =
+        schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let (mut fields, mut least) = (BTreeMap::new(), 2);
+    for (name, property) in schema["properties"].as_object().into_iter().flatten() {
+        let (field, bytes) = describe(property, false);
+        fields.insert(names::escaped(name), field);
+        if required.contains(name.as_str()) && property.get("default").is_none() {
+            least += name.len() as u64 + bytes + 4;
+        }
+    }
+    if is_resource {
+        let mut metadata = match fields.remove("metadata") {
+            Some(Type::Object(Object::Schema(declared))) => Arc::unwrap_or_clone(declared),
+            _ => BTreeMap::new(),
+        };
+        for (fields, names) in [(&mut metadata, ["name", "generateName"]), (&mut fields, ["apiVersion", "kind"])] {
+            names.into_iter().for_each(|name| _ = fields.entry(name.to_owned()).or_insert(Type::TEXT));
+        }
+        fields.insert("metadata".to_owned(), Type::Object(Object::Schema(Arc::new(metadata))));
+    }
+    (Type::Object(Object::Schema(Arc::new(fields))), least)
 }
 
 impl fmt::Display for Type<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Any => f.write_str("dyn"),
+            Self::Any | Self::Sized(_) => f.write_str("dyn"),
             Self::Null => f.write_str("null"),
             Self::Bool => f.write_str("bool"),
             Self::Int => f.write_str("int"),

@@ -56,7 +56,9 @@ fn hopeful(pod: &Pod, snapshot: &ClusterSnapshot) -> Vec<String> {
         return Vec::new();
     };
     let cycle = Cycle::new(pod, snapshot, storage, devices);
-    cycle.candidates().filter(|one| cycle.may_yield(one)).map(|one| one.node.name.clone()).collect()
+    // Evicting pods frees no devices. They are searched for here, within one budget, and not again for each victim.
+    let candidates = cycle.candidates().filter(|one| cycle.may_yield(one) && cycle.devices.on(one.node).is_ok());
+    candidates.map(|one| one.node.name.clone()).collect()
 }
 
 /// Takes all less important pods from a node, and gives back those that do not stand in the way.
@@ -86,12 +88,12 @@ fn on(pod: &Pod, node: &str, snapshot: &mut ClusterSnapshot) -> Option<Preemptio
     (helps && !victims.is_empty()).then(|| Preemption { node: node.to_owned(), victims, outdone, violations })
 }
 
-/// Whether a node would take a pod as things are.
+/// Whether a node from [`hopeful`] would take a pod as things are.
 fn takes(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> bool {
     let (Ok(storage), Ok(devices)) = (Wants::of(pod, snapshot), devices::Wants::of(pod, snapshot)) else {
         return false;
     };
-    let cycle = Cycle::new(pod, snapshot, storage, devices);
+    let cycle = Cycle::new(pod, snapshot, storage, devices.verified());
     cycle.candidate(node).is_some_and(|candidate| cycle.fits(&candidate))
 }
 

@@ -36,6 +36,7 @@ pub const TARGETS: &[Target] = &[
     names::PACKET,
     names::IMAGE,
     rules::EXPRESSION,
+    rules::REGEXP,
     rules::JSON_PATH,
     disk::LOG,
     disk::COMMAND,

@@ -11,6 +11,10 @@ use crate::strict::{COMPLAINTS_MAX, DecodeError, conform_within, unknown};
 /// What every whole object has.
 const IMPLIED: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
+/// Bytes of JSON that defaults may add to one object. A default is copied into every item of a list, also of a list that is
+/// itself a default, so a small schema could otherwise fill the memory. Validation rejects an object that was cut short.
+pub(super) const DEFAULTS_MAX: usize = 3 << 19;
+
 /// Drops what the schema does not know; returns `unknown field "x"` for each.
 ///
 /// # Errors
@@ -72,6 +76,7 @@ impl Pruning {
         match known {
             _ if implied && name == "metadata" => {
                 self.complaints.extend(conform_within(value, facts::ty(OBJECT_META), &self.path)?);
+                self.complaints.truncate(COMPLAINTS_MAX);
             }
             Some(schema) if !implied => self.value(value, schema)?,
             _ if !stays && self.complaints.len() < COMPLAINTS_MAX => self.complaints.push(unknown(&self.path)),
@@ -83,27 +88,38 @@ impl Pruning {
 }
 
 /// Sets declared defaults where nothing is, also in what a default brings. A null that may not be one counts as nothing.
-/// Doing it again changes nothing.
-pub(super) fn default(value: &mut Value, schema: &Schema) {
+/// Doing it again changes nothing. Returns the bytes that were added, and stops once they reach [`DEFAULTS_MAX`].
+pub(super) fn default(value: &mut Value, schema: &Schema) -> usize {
+    let mut added = 0;
+    add_defaults(value, schema, &mut added);
+    added
+}
+
+fn add_defaults(value: &mut Value, schema: &Schema, added: &mut usize) {
     match value {
         Value::Object(fields) => {
             fields.retain(|name, value| {
                 !value.is_null() || schema.property(name).is_none_or(|property| property.nullable)
             });
-            for (name, property) in &*schema.properties {
+            for (at, bytes) in &*schema.defaulted {
+                if *added >= DEFAULTS_MAX {
+                    return;
+                }
+                let (name, property) = &schema.properties[*at];
                 if let Some(default) = property.default.as_ref().filter(|_| !fields.contains_key(*name)) {
                     fields.insert((*name).to_owned(), (**default).clone());
+                    *added += bytes;
                 }
             }
             for (name, value) in fields.iter_mut().filter(|(_, value)| value.is_object() || value.is_array()) {
                 if let Some(schema) = schema.of(name) {
-                    default(value, schema);
+                    add_defaults(value, schema, added);
                 }
             }
         }
         Value::Array(items) => {
             if let Some(schema) = &schema.items {
-                items.iter_mut().for_each(|item| default(item, schema));
+                items.iter_mut().for_each(|item| add_defaults(item, schema, added));
             }
         }
         _ => {}

@@ -3,16 +3,20 @@
 //!
 //! Rules are asked once the value is otherwise sound; of a value that is as it was only those about changes.
 
-use rules::{Datum, Scene, Seen, Steps, names::escaped};
+use rules::{Datum, Seen, Steps, names::escaped};
 use serde_json::Value;
 
 use super::schema::{Is, Schema};
 use super::validation::Validation;
-use super::values::before;
+use super::values::OldItems;
+use crate::facts::ListKind;
 use crate::field::{Error, Errors, Kind, Path};
 
-/// Turns of loops that all rules of one object may take together.
-const STEPS: i64 = 200_000;
+/// Cost units that all rules of one object may use together, as upstream.
+const STEPS: i64 = 10_000_000;
+
+const OVER_BUDGET: &str =
+    "validation failed due to running out of cost budget, no further validation rules will be run";
 
 /// What is said where something else is wrong.
 const NOT_CHECKED: &str = "some validation rules were not checked because the object was invalid; correct the existing errors to complete validation";
@@ -30,7 +34,11 @@ pub(super) fn check(object: &Value, old: Option<&Value>, schema: &Schema, errors
         errors.0.push(Error { kind, field, value, detail: NOT_CHECKED.to_owned() });
         return;
     }
-    walk(object, old, schema, None, &Steps::new(STEPS), errors);
+    let steps = Steps::new(STEPS);
+    walk(object, old, schema, None, &steps, errors);
+    if steps.is_exhausted() {
+        errors.invalid(&Path::new("<nil>"), schema.is.name(), OVER_BUDGET);
+    }
 }
 
 fn walk(
@@ -41,27 +49,25 @@ fn walk(
     steps: &Steps,
     errors: &mut Errors,
 ) {
-    if !schema.has_rules || value.is_null() {
+    if !schema.has_rules || value.is_null() || errors.is_full() || steps.is_exhausted() {
         return;
     }
     if let Some(validations) = schema.validations.as_deref() {
-        let see = |value| datum(value, schema, at.is_none(), &validations.seen);
-        let (this, before) = (see(value), old.map(see));
-        let same = old == Some(value);
-        let due = |one: &&Validation| match one.names_old() {
-            true => before.is_some() || one.is_optional(),
+        let (old, same) = (old.filter(|old| !old.is_null()), old == Some(value));
+        let is_due = |one: &&Validation| match one.names_old() {
+            true => old.is_some() || one.is_optional(),
             false => !same,
         };
-        let (optional, plain): (Vec<_>, Vec<_>) = validations.all.iter().filter(due).partition(|one| one.is_optional());
-        let mut ask = |all: Vec<&Validation>, old: &dyn Fn() -> Datum| {
-            if !all.is_empty() {
-                Scene::with(&[("self", &this), ("oldSelf", &old())], steps, |scene| {
-                    all.into_iter().for_each(|one| one.ask(scene, schema.is.name(), at, errors));
-                });
+        steps.spend(validations.all.len() as u64);
+        let due: Vec<_> = validations.all.iter().filter(is_due).collect();
+        if !due.is_empty() {
+            let see = |value| datum(value, schema, at.is_none(), &validations.seen, steps);
+            let this = see(value);
+            let before = old.filter(|_| due.iter().any(|one| one.uses_old())).map(see);
+            for one in due {
+                one.ask((&this, before.as_ref()), steps, schema.is.name(), at, errors);
             }
-        };
-        ask(plain, &|| before.clone().unwrap_or(Datum::NULL));
-        ask(optional, &|| Datum::optional(before.as_ref()));
+        }
     }
     match value {
         Value::Object(fields) => {
@@ -73,9 +79,15 @@ fn walk(
             }
         }
         Value::Array(items) => {
+            let keys = if let ListKind::Map(keys) = &schema.list { keys.len() } else { 0 };
+            let old_count = old.and_then(Value::as_array).map_or(0, Vec::len);
+            if !steps.spend((keys * (items.len() + old_count)) as u64) {
+                return;
+            }
+            let old = OldItems::new(old, &schema.list);
             for (index, item) in items.iter().enumerate() {
                 if let (Some(of_items), Some(at)) = (&schema.items, at) {
-                    walk(item, before(item, old, &schema.list), of_items, Some(&at.index(index)), steps, errors);
+                    walk(item, old.get(item), of_items, Some(&at.index(index)), steps, errors);
                 }
             }
         }
@@ -84,7 +96,12 @@ fn walk(
 }
 
 /// A value as rules see it, by what its schema says it is: those of its fields that they look at.
-fn datum(value: &Value, schema: &Schema, is_whole: bool, seen: &Seen) -> Datum {
+fn datum(value: &Value, schema: &Schema, is_whole: bool, seen: &Seen, steps: &Steps) -> Datum {
+    // A value is converted once for each enclosing schema that has rules.
+    let cost = value.as_str().map_or(0, |text| text.len() / 64) + value.as_object().map_or(0, |fields| fields.len());
+    if !steps.spend(1 + cost as u64) {
+        return Datum::NULL;
+    }
     match value {
         Value::Null => Datum::NULL,
         Value::Bool(is) => Datum::bool(*is),
@@ -104,21 +121,27 @@ fn datum(value: &Value, schema: &Schema, is_whole: bool, seen: &Seen) -> Datum {
         }
         Value::Array(items) => {
             let free = Schema::default();
-            let schema = schema.items.as_deref().unwrap_or(&free);
-            Datum::list(items.iter().map(|item| datum(item, schema, false, seen)))
+            let of_items = schema.items.as_deref().unwrap_or(&free);
+            let items = items.iter().map(|item| datum(item, of_items, false, seen, steps));
+            match schema.list {
+                ListKind::Set | ListKind::Map(_) => Datum::unordered_list(items),
+                ListKind::Atomic | ListKind::Unmarked => Datum::list(items),
+            }
         }
         Value::Object(fields) => {
-            let free = Schema::default();
-            Datum::map(fields.iter().filter_map(|(name, value)| {
-                let is_key = schema.additional.is_some();
-                let name_in_rules = if is_key { name.clone() } else { escaped(name) };
+            let (free, is_map) = (Schema::default(), schema.additional.is_some() && schema.properties.is_empty());
+            // A field that is null counts as absent.
+            let present = fields.iter().filter(|(_, value)| is_map || !value.is_null());
+            let entries = present.filter_map(|(name, value)| {
+                let name_in_rules = if is_map { name.clone() } else { escaped(name) };
                 let seen = seen.below(&name_in_rules)?;
                 let value = match is_whole && name == "metadata" {
                     true => names_of(value),
-                    false => datum(value, schema.of(name).unwrap_or(&free), false, seen),
+                    false => datum(value, schema.of(name).unwrap_or(&free), false, seen, steps),
                 };
                 Some((name_in_rules, value))
-            }))
+            });
+            if is_map { Datum::map(entries) } else { Datum::object(entries) }
         }
     }
 }
@@ -173,5 +196,38 @@ mod tests {
         late["spec"]["from"] = "2027-01-01T00:00:00Z".into();
         assert_eq!(told(&schema, &late, None).len(), 1);
         assert!(told(&schema, &late, Some(&late)).is_empty(), "what is as it was is let be");
+    }
+
+    #[test]
+    fn rules_see_objects_as_upstream_does() {
+        let set = json!({ "type": "array", "x-kubernetes-list-type": "set", "items": { "type": "integer" } });
+        let text = json!({ "type": "string", "nullable": true });
+        let rules = [
+            "self.?a.orValue('none') == 'none'",
+            "size(self.namespace) == 3 && has(self.__namespace__)",
+            "!has(self.nothing)",
+            "self.set == oldSelf.set",
+        ];
+        let schema = json!({ "type": "object", "x-kubernetes-validations": rules.map(|rule| json!({ "rule": rule })),
+            "properties": { "a": text, "namespace": text, "nothing": text, "set": set } });
+        let object = json!({ "namespace": "äöü", "nothing": null, "set": [1, 2] });
+        assert_eq!(told(&schema, &object, Some(&json!({ "set": [2, 1] }))), [""; 0]);
+        assert_eq!(told(&schema, &object, Some(&json!({ "set": [2, 3] }))).len(), 1);
+    }
+
+    #[test]
+    fn a_stored_rule_that_cannot_be_parsed_rejects_the_object() {
+        let schema = json!({ "type": "object", "x-kubernetes-validations": [{ "rule": "a b" }] });
+        assert!(told(&schema, &json!({}), None)[0].contains("compilation failed"));
+    }
+
+    #[test]
+    fn the_rules_of_an_object_share_a_budget() {
+        let item =
+            json!({ "type": "string", "x-kubernetes-validations": [{ "rule": "self.replace('a', self) != ''" }] });
+        let schema = json!({ "type": "object", "properties": { "all": { "type": "array", "items": item } } });
+        let object = |count| json!({ "all": vec!["a".repeat(2000); count] });
+        assert_eq!(told(&schema, &object(20), None), [""; 0]);
+        assert_eq!(told(&schema, &object(100), None), [format!(r#"<nil>: Invalid value: "object": {OVER_BUDGET}"#)]);
     }
 }

@@ -3,18 +3,16 @@
 //!
 //! Reading never fails: what a definition may say is checked when it is written ([`super::structural`]).
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use regex::Regex;
 use serde_json::Value;
 
 use super::keep;
 use super::validation::{self, Validations};
+use crate::bounds;
 use crate::facts::ListKind;
 use crate::kinds::read::{is_true, items, text};
-
-/// Bytes of a compiled pattern; past it the pattern is refused.
-const PATTERN_BYTES: usize = 1 << 20;
 
 /// Words of schemas that [`Rules`] are read from.
 const RULES: &[&str] = &[
@@ -52,6 +50,8 @@ pub(super) struct Schema {
     pub(super) additional: Option<Box<Schema>>,
     pub(super) items: Option<Box<Schema>>,
     pub(super) default: Option<Box<Value>>,
+    /// For each property that has a default: its index, and the bytes that the default adds to an object.
+    pub(super) defaulted: Box<[(usize, usize)]>,
     pub(super) list: ListKind,
     pub(super) atomic: bool,
     pub(super) validations: Option<Box<Validations>>,
@@ -87,12 +87,15 @@ pub(super) struct Rules {
     /// Of characters, items or fields.
     pub(super) shortest: Option<usize>,
     pub(super) longest: Option<usize>,
-    pub(super) pattern: Option<Regex>,
+    /// Compiled on use, through a bounded cache: a definition can have thousands.
+    pub(super) pattern: Option<String>,
     pub(super) format: String,
     pub(super) all_of: Vec<Schema>,
     pub(super) any_of: Vec<Schema>,
     pub(super) one_of: Vec<Schema>,
     pub(super) not: Option<Box<Schema>>,
+    /// Cost units for checking one value against `required` and `allowed`.
+    pub(super) cost: u64,
 }
 
 impl Schema {
@@ -132,7 +135,12 @@ impl Schema {
             rules: RULES.iter().any(|word| written.get(*word).is_some()).then(|| Box::new(Rules::read(written))),
             validations: validation::read(written).map(Box::new),
             has_rules: false,
+            defaulted: Box::default(),
         };
+        let added = |(at, (name, property)): (usize, &(&str, Self))| {
+            Some((at, name.len() + property.default.as_ref()?.to_string().len() + 3))
+        };
+        schema.defaulted = schema.properties.iter().enumerate().filter_map(added).collect();
         let below = schema.properties.iter().map(|(_, one)| one).chain(schema.additional.as_deref());
         let below = below.chain(schema.items.as_deref()).any(|one| one.has_rules);
         schema.has_rules = below || schema.validations.is_some();
@@ -177,7 +185,8 @@ fn list(written: &Value) -> ListKind {
         "atomic" => ListKind::Atomic,
         "map" => {
             let keys = items(written, "/x-kubernetes-list-map-keys").iter().filter_map(Value::as_str);
-            ListKind::Map(keys.map(keep).collect())
+            let mut seen = BTreeSet::new();
+            ListKind::Map(keys.filter(|key| seen.insert(*key)).map(keep).collect())
         }
         _ => ListKind::Unmarked,
     }
@@ -191,6 +200,7 @@ impl Rules {
         let bound = |field: &str, exclusive: &str| Some((number(field)?, written.get(exclusive) == Some(&true.into())));
         let required = written.get("required").and_then(Value::as_array).into_iter().flatten();
         Self {
+            cost: (bounds::steps(&written["required"]) + bounds::steps(&written["enum"]) / 4) as u64,
             required: required.filter_map(Value::as_str).map(str::to_owned).collect(),
             allowed: written.get("enum").and_then(Value::as_array).cloned().unwrap_or_default(),
             least: bound("minimum", "exclusiveMinimum"),
@@ -198,7 +208,7 @@ impl Rules {
             multiple_of: number("multipleOf"),
             shortest: size(["minLength", "minItems", "minProperties"]),
             longest: size(["maxLength", "maxItems", "maxProperties"]),
-            pattern: written.get("pattern").and_then(Value::as_str).and_then(|text| pattern(text).ok()),
+            pattern: written.get("pattern").and_then(Value::as_str).map(str::to_owned),
             format: text(written, "/format").to_owned(),
             all_of: all("allOf").collect(),
             any_of: all("anyOf").collect(),
@@ -206,9 +216,4 @@ impl Rules {
             not: written.get("not").filter(|one| one.is_object()).map(|one| Box::new(Schema::read(one))),
         }
     }
-}
-
-/// Compiles a pattern, which may cost no more than it is worth; matching takes time in proportion to the text.
-pub(super) fn pattern(text: &str) -> Result<Regex, regex::Error> {
-    regex::RegexBuilder::new(text).size_limit(PATTERN_BYTES).build()
 }

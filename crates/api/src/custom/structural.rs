@@ -1,9 +1,12 @@
 //! Whether a schema is one that objects can be pruned and defaulted by. Main function: [`check`]. Spec:
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#specifying-a-structural-schema>.
 
+use std::collections::BTreeSet;
+
+use rules::Steps;
 use serde_json::Value;
 
-use super::schema::{Schema, pattern};
+use super::schema::Schema;
 use super::{prune, validation, values};
 use crate::field::{Errors, Path};
 use crate::kinds::read::{is_true, text};
@@ -46,10 +49,11 @@ const NOT_NESTED: &[(&str, &str)] = &[
     ("x-kubernetes-list-type", "must be undefined to be structural"),
 ];
 
-/// Checks the schema of a version.
-pub(super) fn check(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
+/// Checks the schema of a version. `steps` pays for checking its defaults.
+pub(super) fn check(schema: &Value, at: &Path<'_>, steps: &Steps, errors: &mut Errors) {
     let before = errors.0.len();
     level(schema, Level::Root, at, errors);
+    defaults(schema, None, at, steps, errors);
     if errors.0.len() == before {
         // Only of a schema that makes sense do rules know the types.
         validation::text::check(schema, at, errors);
@@ -90,12 +94,13 @@ fn level(schema: &Value, place: Level, at: &Path<'_>, errors: &mut Errors) {
     typed(schema, place, at, errors);
     lists(schema, at, errors);
     nested_all(schema, schema, at, errors);
-    if let Some(Err(why)) = schema.get("pattern").and_then(Value::as_str).map(pattern) {
+    pattern(schema, at, errors);
+}
+
+fn pattern(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
+    if let Some(Err(why)) = schema.get("pattern").and_then(Value::as_str).map(rules::regexp::validate) {
         let why = format!("must be a valid regular expression, but isn't: {why}");
         errors.invalid(&at.child("pattern"), text(schema, "/pattern"), why);
-    }
-    if let Some(default) = schema.get("default") {
-        defaulted(schema, default, &at.child("default"), errors);
     }
 }
 
@@ -183,7 +188,8 @@ fn lists(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
         let why = "must be object if parent array's x-kubernetes-list-type is map";
         errors.invalid(&items.child("type"), text(schema, "/items/type"), why);
     }
-    let required = schema.pointer("/items/required").and_then(Value::as_array);
+    let required = schema.pointer("/items/required").and_then(Value::as_array).into_iter().flatten();
+    let required: BTreeSet<&str> = required.filter_map(Value::as_str).collect();
     for key in keys {
         let properties = items.child("properties");
         match schema.pointer("/items/properties").and_then(|all| all.get(key)) {
@@ -192,9 +198,7 @@ fn lists(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
                 key,
                 "entries must all be names of item properties",
             ),
-            Some(one)
-                if one.get("default").is_none() && !required.is_some_and(|all| all.iter().any(|name| name == key)) =>
-            {
+            Some(one) if one.get("default").is_none() && !required.contains(key) => {
                 let why = "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required property";
                 errors.required(&properties.key(key).child("default"), why);
             }
@@ -233,6 +237,7 @@ fn nested(schema: &Value, outside: &Value, at: &Path<'_>, errors: &mut Errors) {
         }
     }
     nested_all(schema, outside, at, errors);
+    pattern(schema, at, errors);
     for (name, one) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
         let path = at.child("properties");
         match outside.get("properties").and_then(|all| all.get(name)) {
@@ -249,10 +254,30 @@ fn nested(schema: &Value, outside: &Value, at: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// A default has to be what its own schema wants.
-fn defaulted(schema: &Value, default: &Value, at: &Path<'_>, errors: &mut Errors) {
-    let schema = Schema::read(schema);
-    let mut pruned = default.clone();
-    prune::default(&mut pruned, &schema);
-    values::check(&pruned, None, &schema, Some(at), errors);
+/// Checks each default against its own schema. `parsed` is that schema, if an enclosing one has been read already.
+fn defaults(schema: &Value, parsed: Option<&Schema>, at: &Path<'_>, steps: &Steps, errors: &mut Errors) {
+    let default = schema.get("default");
+    let own = default.filter(|_| parsed.is_none()).map(|_| Schema::read(schema));
+    let parsed = parsed.or(own.as_ref());
+    if let Some((default, parsed)) = default.zip(parsed).filter(|_| !steps.is_exhausted()) {
+        let mut value = default.clone();
+        steps.spend(prune::default(&mut value, parsed) as u64);
+        values::check(&value, None, parsed, Some(&at.child("default")), steps, errors);
+    }
+    for (name, one) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
+        defaults(
+            one,
+            parsed.and_then(|parsed| parsed.property(name)),
+            &at.child("properties").key(name),
+            steps,
+            errors,
+        );
+    }
+    let items = parsed.and_then(|parsed| parsed.items.as_deref());
+    let additional = parsed.and_then(|parsed| parsed.additional.as_deref());
+    for (field, parsed) in [("items", items), ("additionalProperties", additional)] {
+        if let Some(one) = schema.get(field) {
+            defaults(one, parsed, &at.child(field), steps, errors);
+        }
+    }
 }

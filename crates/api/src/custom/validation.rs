@@ -1,9 +1,9 @@
 //! One rule of `x-kubernetes-validations`, read and asked. Main type: [`Validations`].
 
-use rules::{Datum, Rule, Scene, Seen};
+use rules::{Datum, Rule, Seen, Steps};
 use serde_json::Value;
 
-use crate::field::{Error, Errors, Kind, Path};
+use crate::field::{Errors, Kind, Path};
 use crate::kinds::read::{is_true, text};
 
 pub(super) mod text;
@@ -29,26 +29,24 @@ pub(super) struct Validations {
     pub(super) seen: Seen,
 }
 
-/// The rules of a schema, if it has any; those that cannot be read were refused when the definition was written.
+/// The rules of a schema, if it has any.
 pub(super) fn read(schema: &Value) -> Option<Validations> {
     let all = schema.get("x-kubernetes-validations").and_then(Value::as_array).into_iter().flatten();
-    let one = |one: &Value| {
-        Some(Validation {
-            rule: Rule::read(text(one, "/rule")).ok()?,
-            text: text(one, "/rule").trim().to_owned(),
-            message: text(one, "/message").to_owned(),
-            composed: one.get("messageExpression").and_then(Value::as_str).and_then(|text| Rule::read(text).ok()),
-            reason: match text(one, "/reason") {
-                "FieldValueForbidden" => Kind::Forbidden,
-                "FieldValueRequired" => Kind::Required,
-                "FieldValueDuplicate" => Kind::Duplicate,
-                _ => Kind::Invalid,
-            },
-            field: text(one, "/fieldPath").to_owned(),
-            always: is_true(one, "/optionalOldSelf"),
-        })
+    let one = |one: &Value| Validation {
+        rule: Rule::stored(text(one, "/rule")),
+        text: text(one, "/rule").trim().to_owned(),
+        message: text(one, "/message").to_owned(),
+        composed: one.get("messageExpression").and_then(Value::as_str).and_then(|text| Rule::read(text).ok()),
+        reason: match text(one, "/reason") {
+            "FieldValueForbidden" => Kind::Forbidden,
+            "FieldValueRequired" => Kind::Required,
+            "FieldValueDuplicate" => Kind::Duplicate,
+            _ => Kind::Invalid,
+        },
+        field: text(one, "/fieldPath").to_owned(),
+        always: is_true(one, "/optionalOldSelf"),
     };
-    let all: Vec<_> = all.filter_map(one).collect();
+    let all: Vec<_> = all.map(one).collect();
     let seen = Seen::by(all.iter().flat_map(Validation::texts), &["self", "oldSelf"]);
     (!all.is_empty()).then_some(Validations { all, seen })
 }
@@ -68,22 +66,37 @@ impl Validation {
         self.always && self.names_old()
     }
 
-    /// Asks it of a value of this type; the scene has it, and what it was.
-    pub(super) fn ask(&self, scene: &Scene<'_>, is: &str, at: Option<&Path<'_>>, errors: &mut Errors) {
-        let detail = match self.rule.ask_in(scene) {
-            Ok(told) if told.as_bool() == Some(true) => return,
-            Ok(_) => self.composed(scene),
+    /// Whether the rule or its message expression needs the old value.
+    pub(super) fn uses_old(&self) -> bool {
+        self.texts().any(|rule| rule.names("oldSelf"))
+    }
+
+    /// Evaluates the rule for a value and its old version. `is` names the type of the value in errors.
+    pub(super) fn ask(
+        &self,
+        (this, old): (&Datum, Option<&Datum>),
+        steps: &Steps,
+        is: &str,
+        at: Option<&Path<'_>>,
+        errors: &mut Errors,
+    ) {
+        let old = if self.is_optional() { Datum::optional(old) } else { old.cloned().unwrap_or(Datum::NULL) };
+        let variables = [("self", this), ("oldSelf", &old)];
+        let result = self.rule.ask(&variables, steps);
+        // The caller reports an exhausted budget once.
+        if result == Ok(Datum::bool(true)) || steps.is_exhausted() || errors.is_full() {
+            return;
+        }
+        let detail = match result {
+            Ok(_) => {
+                let composed = self.composed.as_ref().and_then(|message| message.ask(&variables, steps).ok());
+                composed.as_ref().and_then(Datum::as_message).map_or_else(|| self.told(), str::to_owned)
+            }
             Err(why) => format!("{why} evaluating rule: {}", self.told()),
         };
         let field = format!("{}{}", at.map_or_else(String::new, ToString::to_string), self.field);
-        let field = if field.is_empty() { "<nil>".to_owned() } else { field.trim_start_matches('.').to_owned() };
-        errors.0.push(Error { kind: self.reason, field, value: Some(is.into()), detail });
-    }
-
-    fn composed(&self, scene: &Scene<'_>) -> String {
-        let made = self.composed.as_ref().and_then(|message| message.ask_in(scene).ok());
-        let made = made.as_ref().and_then(Datum::as_text).filter(|text| !text.trim().is_empty());
-        made.map_or_else(|| self.told(), str::to_owned)
+        let field = if field.is_empty() { "<nil>" } else { field.trim_start_matches('.') };
+        errors.push(self.reason, &Path::new(field), Some(is.into()), detail);
     }
 
     fn told(&self) -> String {

@@ -1,20 +1,85 @@
 //! Checks values against a schema, in the words that upstream has for it. Main function: [`check`].
 //! Spec: <https://json-schema.org/draft/2020-12/json-schema-validation>, as far as OpenAPI 3.0 has it.
 
-use std::collections::HashSet;
+use std::cell::Cell;
+use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use rules::Steps;
 use serde_json::Value;
 
+use super::prune::DEFAULTS_MAX;
 use super::schema::{Is, Schema};
 use crate::facts::ListKind;
-use crate::field::{Error, Errors, Kind, Path};
-use crate::{gotext, meta, names};
+use crate::field::{Error, Errors, Path};
+use crate::{bounds, gotext, meta, names};
 
-/// Checks a value. `at` is `None` for the whole object. What is as it was is let be: who changes one field is not held up by others
-/// that have broken a rule since before there was one.
-pub(super) fn check(value: &Value, old: Option<&Value>, schema: &Schema, at: Option<&Path<'_>>, errors: &mut Errors) {
-    if (value.is_null() && schema.nullable) || old == Some(value) {
+/// Cost units for checking one object against its schema. `allOf`, `anyOf`, `oneOf`, `enum` and `pattern` multiply the size of
+/// the object by that of the schema.
+const COST_MAX: i64 = 10_000_000;
+
+/// Cost units for each error of an alternative, apart from its text.
+const ERROR_COST: usize = 10;
+
+const OVER_BUDGET: &str = "validation failed due to running out of cost budget: reduce the size of the object, or simplify the patterns, enums, allOf, anyOf and oneOf of its schema";
+
+/// The budget for one object, or for all defaults of one definition.
+pub(super) fn budget() -> Steps {
+    Steps::new(COST_MAX)
+}
+
+struct Progress<'a> {
+    steps: &'a Steps,
+    lacks_default: Cell<bool>,
+}
+
+/// Checks a value. `at` is `None` for the whole object. Parts that equal those of `old` are not checked, so an update is not
+/// rejected for a field that it leaves unchanged.
+pub(super) fn check(
+    value: &Value,
+    old: Option<&Value>,
+    schema: &Schema,
+    at: Option<&Path<'_>>,
+    steps: &Steps,
+    errors: &mut Errors,
+) {
+    let progress = Progress { steps, lacks_default: Cell::new(false) };
+    walk(value, old, schema, at, &progress, errors);
+    let path = at.copied().unwrap_or(Path::new("<nil>"));
+    if steps.is_exhausted() {
+        errors.forbidden(&path, OVER_BUDGET);
+    } else if progress.lacks_default.get() && value.to_string().len() >= DEFAULTS_MAX {
+        errors.forbidden(&path, format!("the defaults of the schema add more than {DEFAULTS_MAX} bytes"));
+    }
+}
+
+/// Cost units for checking a value without its parts.
+fn cost(value: &Value, schema: &Schema) -> u64 {
+    let own = match value {
+        Value::String(text) => text.len() / 32,
+        Value::Object(fields) => fields.keys().map(|name| 1 + name.len() / 64).sum(),
+        Value::Array(items) => {
+            let each = match &schema.list {
+                ListKind::Map(keys) => 4 * keys.len(),
+                _ => 1,
+            };
+            items.len().saturating_mul(each) + if schema.list == ListKind::Set { bounds::steps(value) } else { 0 }
+        }
+        _ => 0,
+    };
+    1 + own as u64 + schema.rules().cost
+}
+
+fn walk(
+    value: &Value,
+    old: Option<&Value>,
+    schema: &Schema,
+    at: Option<&Path<'_>>,
+    progress: &Progress<'_>,
+    errors: &mut Errors,
+) {
+    let is_skipped = (value.is_null() && schema.nullable) || errors.is_full() || progress.steps.is_exhausted();
+    if is_skipped || old == Some(value) || !progress.steps.spend(cost(value, schema)) {
         return;
     }
     if !fits(value, schema.is) {
@@ -25,16 +90,19 @@ pub(super) fn check(value: &Value, old: Option<&Value>, schema: &Schema, at: Opt
         return;
     }
     if let Some(at) = at {
-        scalar(value, schema, at, errors);
+        scalar(value, schema, at, progress.steps, errors);
     }
     match value {
         Value::Object(fields) => {
             for name in schema.rules().required.iter().filter(|name| !fields.contains_key(*name)) {
                 errors.required(&below(at, name), "");
             }
+            if schema.defaulted.iter().any(|(at, _)| !fields.contains_key(schema.properties[*at].0)) {
+                progress.lacks_default.set(true);
+            }
             for (name, value) in fields {
                 if let Some(schema) = schema.of(name) {
-                    check(value, old.and_then(|old| old.get(name)), schema, Some(&below(at, name)), errors);
+                    walk(value, old.and_then(|old| old.get(name)), schema, Some(&below(at, name)), progress, errors);
                 }
             }
         }
@@ -42,21 +110,41 @@ pub(super) fn check(value: &Value, old: Option<&Value>, schema: &Schema, at: Opt
             if let Some(at) = at {
                 unique(items, &schema.list, at, errors);
             }
+            let old = OldItems::new(old, &schema.list);
             for (index, item) in items.iter().enumerate() {
                 if let (Some(of_items), Some(at)) = (&schema.items, at) {
-                    check(item, before(item, old, &schema.list), of_items, Some(&at.index(index)), errors);
+                    walk(item, old.get(item), of_items, Some(&at.index(index)), progress, errors);
                 }
             }
         }
         _ => {}
     }
-    combined(value, schema, at, errors);
+    combined(value, schema, at, progress, errors);
 }
 
-/// The old item of the same keys; items of other lists have no past.
-pub(super) fn before<'a>(item: &Value, old: Option<&'a Value>, list: &ListKind) -> Option<&'a Value> {
-    let ListKind::Map(keys) = list else { return None };
-    old?.as_array()?.iter().find(|old| keys.iter().all(|key| old.get(*key) == item.get(*key)))
+/// The items of a stored list of type `map`, indexed by their keys. Empty for other lists, whose items cannot be matched.
+pub(super) struct OldItems<'a> {
+    keys: &'a [&'static str],
+    items: HashMap<Vec<Option<Value>>, &'a Value>,
+}
+
+impl<'a> OldItems<'a> {
+    pub(super) fn new(old: Option<&'a Value>, list: &'a ListKind) -> Self {
+        let (ListKind::Map(keys), Some(Value::Array(old))) = (list, old) else {
+            return Self { keys: &[], items: HashMap::new() };
+        };
+        // Reversed, so that the first of two items with equal keys wins.
+        Self { keys, items: old.iter().rev().map(|item| (Self::key(keys, item), item)).collect() }
+    }
+
+    /// The stored item that has the same keys as `item`.
+    pub(super) fn get(&self, item: &Value) -> Option<&'a Value> {
+        self.items.get(&Self::key(self.keys, item)).copied()
+    }
+
+    fn key(keys: &[&str], item: &Value) -> Vec<Option<Value>> {
+        keys.iter().map(|key| item.get(*key).cloned()).collect()
+    }
 }
 
 /// Items of sets, and keys of lists that are maps, occur once: else nobody could say who owns which.
@@ -112,7 +200,7 @@ fn name(value: &Value) -> &'static str {
 }
 
 /// All that concerns the value itself, not its parts.
-fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, errors: &mut Errors) {
+fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: &mut Errors) {
     let rules = schema.rules();
     if !rules.allowed.is_empty() && !rules.allowed.iter().any(|allowed| same(allowed, value)) {
         let allowed: Vec<String> =
@@ -144,8 +232,13 @@ fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, errors: &mut Errors) {
             if rules.shortest.is_some_and(|shortest| length < shortest) {
                 wrong(format!("should be at least {} chars long", rules.shortest.unwrap_or_default()));
             }
-            if let Some(pattern) = rules.pattern.as_ref().filter(|pattern| !pattern.is_match(text)) {
-                wrong(format!("should match '{pattern}'"));
+            if let Some(pattern) = &rules.pattern {
+                match steps.is_match(pattern, text) {
+                    Ok(false) => wrong(format!("should match '{pattern}'")),
+                    Err(why) if !steps.is_exhausted() => wrong(format!("should match '{pattern}', but {why}")),
+                    // `check` reports an exhausted budget.
+                    _ => {}
+                }
             }
             if !is_of_format(text, &rules.format) {
                 wrong(format!("must be of type {}: {}", rules.format, gotext::quote(text)));
@@ -175,44 +268,53 @@ fn same(a: &Value, b: &Value) -> bool {
 }
 
 /// What the value has to be to others of a set of schemas.
-fn combined(value: &Value, schema: &Schema, at: Option<&Path<'_>>, errors: &mut Errors) {
+fn combined(value: &Value, schema: &Schema, at: Option<&Path<'_>>, progress: &Progress<'_>, errors: &mut Errors) {
     let rules = schema.rules();
     if rules.any_of.is_empty() && rules.one_of.is_empty() && rules.all_of.is_empty() && rules.not.is_none() {
         return;
     }
-    let named = gotext::quote(&at.map_or_else(String::new, ToString::to_string));
     let found = |schema: &Schema| {
         let mut found = Errors::new();
-        check(value, None, schema, at, &mut found);
+        walk(value, None, schema, at, progress, &mut found);
+        // Each alternative has its own limit on errors, so building them is charged too.
+        let size = |error: &Error| {
+            ERROR_COST
+                + (error.field.len() + error.detail.len()) / 8
+                + 8 * error.value.as_ref().map_or(0, bounds::steps)
+        };
+        progress.steps.spend(found.0.iter().map(size).sum::<usize>() as u64);
         found.0
     };
-    // Upstream tells no field here.
-    let mut tell = |detail: String| {
-        let (kind, field, value) = (Kind::Invalid, "<nil>".to_owned(), Some("".into()));
-        errors.0.push(Error { kind, field, value, detail });
-    };
-    if !rules.any_of.is_empty() {
-        let wrong: Vec<Vec<Error>> = rules.any_of.iter().map(found).collect();
-        if wrong.iter().all(|wrong| !wrong.is_empty()) {
-            tell(format!("{named} must validate at least one schema (anyOf)"));
-        }
+    let is_valid = |schema: &Schema| found(schema).is_empty();
+    let mut failed = Vec::new();
+    if !rules.any_of.is_empty() && !rules.any_of.iter().any(is_valid) {
+        failed.push("must validate at least one schema (anyOf)".to_owned());
     }
-    if !rules.one_of.is_empty() {
-        match rules.one_of.iter().filter(|one| found(one).is_empty()).count() {
-            1 => {}
-            0 => tell(format!("{named} must validate one and only one schema (oneOf). Found none valid")),
-            many => {
-                tell(format!("{named} must validate one and only one schema (oneOf). Found {many} valid alternatives"));
-            }
+    match rules.one_of.iter().filter(|one| is_valid(one)).count() {
+        0 if !rules.one_of.is_empty() => {
+            failed.push("must validate one and only one schema (oneOf). Found none valid".to_owned());
         }
+        0 | 1 => {}
+        many => failed.push(format!("must validate one and only one schema (oneOf). Found {many} valid alternatives")),
     }
-    if rules.not.as_ref().is_some_and(|not| found(not).is_empty()) {
-        tell(format!("{named} must not validate the schema (not)"));
+    if rules.not.as_deref().is_some_and(is_valid) {
+        failed.push("must not validate the schema (not)".to_owned());
     }
     let wrong: Vec<Error> = rules.all_of.iter().flat_map(found).collect();
     if !wrong.is_empty() {
-        tell(format!("{named} must validate all the schemas (allOf)"));
-        errors.0.extend(wrong);
+        failed.push("must validate all the schemas (allOf)".to_owned());
+    }
+    // Without budget every alternative seems valid.
+    if progress.steps.is_exhausted() {
+        return;
+    }
+    for why in failed {
+        // Upstream names no field here.
+        let named = gotext::quote(&at.map_or_else(String::new, ToString::to_string));
+        errors.invalid(&Path::new("<nil>"), "", format!("{named} {why}"));
+    }
+    for error in wrong {
+        errors.push(error.kind, &Path::new(&error.field), error.value, error.detail);
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rules::{
-    Type,
+    EXPRESSION_COST_MAX, Type,
     types::{Fields, Object},
 };
 use serde_json::Value;
@@ -32,6 +32,10 @@ const POOL_MAX: usize = 253;
 /// Bytes of the part of a name after its domain.
 const ID_MAX: usize = 32;
 
+/// Bytes of a driver's name, and of the value of an attribute.
+const DRIVER_MAX: u64 = 63;
+const VALUE_MAX: u64 = 64;
+
 /// Conditions of a device for either end.
 const CONDITIONS_MAX: usize = 4;
 
@@ -48,9 +52,9 @@ impl Fields for Device {
 
     fn field(&self, name: &str) -> Option<Type<'_>> {
         let most = LIST_MAX as u64;
-        let by_domain = || Type::Map(Arc::new(Type::Map(Arc::new(Type::Any), most)), most);
+        let by_domain = || Type::Map(Arc::new(Type::Map(Arc::new(Type::Sized(VALUE_MAX)), most)), most);
         match name {
-            "driver" => Some(Type::TEXT),
+            "driver" => Some(Type::Text(DRIVER_MAX)),
             "attributes" | "capacity" => Some(by_domain()),
             "allowMultipleAllocations" => Some(Type::Bool),
             _ => None,
@@ -92,6 +96,7 @@ pub(super) fn selectors(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
             continue;
         }
         match expression::check(written, &[("device", Type::Object(Object::Other(&Device)))], Wanted::Any) {
+            Ok(found) if found.cost > EXPRESSION_COST_MAX => errors.forbidden(&path, expression::TOO_COMPLEX),
             Ok(found) if matches!(found.is, Type::Any | Type::Bool) => {}
             Ok(found) => {
                 errors.invalid(&path, written, format!("must evaluate to bool or the unknown type, not {}", found.is));
@@ -222,7 +227,7 @@ pub(super) fn binding(of: &Value, path: &Path<'_>, errors: &mut Errors) {
         distinct(names(), &path, errors);
     }
     let list = path.child("bindingFailureConditions");
-    for (index, one) in failed.iter().enumerate().filter(|(_, one)| wanted.contains(one)) {
+    for (index, one) in failed.iter().enumerate().take(CONDITIONS_MAX).filter(|(_, one)| wanted.contains(one)) {
         errors.invalid(
             &list.index(index),
             one.clone(),

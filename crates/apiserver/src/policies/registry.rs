@@ -111,9 +111,9 @@ impl Registry {
     }
 }
 
-/// A rule that was read when its policy was written.
+/// The expression in a field, if that is set.
 fn rule(of: &Value, field: &str) -> Option<Rule> {
-    Rule::read(of.get(field)?.as_str()?).ok()
+    of.get(field)?.as_str().map(Rule::stored)
 }
 
 impl Policy {

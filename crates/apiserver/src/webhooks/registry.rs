@@ -12,18 +12,15 @@ use api::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use parking_lot::Mutex;
-use rules::{Datum, Rule, Steps};
+use rules::{Datum, Rule};
 use serde_json::Value;
 use store::{Revision, View};
 
 use crate::{
-    matching::{Asked, Matching},
+    matching::{Asked, Matching, conditions_hold},
     object,
     status::ApiError,
 };
-
-/// Turns of loops that the conditions of one webhook may take.
-const STEPS: i64 = 20_000;
 
 /// Who is asked, about what, and how.
 #[derive(Debug)]
@@ -95,7 +92,7 @@ impl Webhook {
             client: webhook["clientConfig"].clone(),
             authority: STANDARD.decode(text(webhook, "/clientConfig/caBundle")).unwrap_or_default(),
             matching: Matching::read(webhook),
-            conditions: conditions.filter_map(|one| Rule::read(text(one, "/expression")).ok()).collect(),
+            conditions: conditions.map(|one| Rule::stored(text(one, "/expression"))).collect(),
         }
     }
 
@@ -108,16 +105,10 @@ impl Webhook {
         let request = Datum::json(&asked.info());
         let authorizer = asked.authorizer();
         let variables = [("object", &new), ("oldObject", &old), ("request", &request), ("authorizer", &authorizer)];
-        let steps = Steps::new(STEPS);
-        for condition in &self.conditions {
-            match condition.ask(&variables, &steps) {
-                Ok(told) if told.as_bool() == Some(true) => {}
-                Ok(_) => return Ok(false),
-                Err(_) if self.may_fail => return Ok(false),
-                Err(why) => return Err(self.failed(&format!("a match condition cannot be evaluated: {why}"))),
-            }
+        match conditions_hold(&self.conditions, &variables) {
+            Err(_) if self.may_fail => Ok(false),
+            holds => holds.map_err(|why| self.failed(&format!("a match condition cannot be evaluated: {why}"))),
         }
-        Ok(true)
     }
 
     /// 500: it had to be asked, and could not.

@@ -134,3 +134,30 @@ async fn a_policy_has_a_say_in_who_is_connected_to_a_pod_and_in_evictions() {
     let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": "p" } });
     check(&mut admin, ask(&format!("POST {pod}/eviction")).json(&eviction), 422, "denied request: not here").await;
 }
+
+#[tokio::test]
+async fn a_failed_variable_denies_only_requests_that_read_it() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let huge = format!("['x']{}", ".map(a, a+a+a+a+a+a+a+a+a+a)".repeat(12));
+    let policy = json!({
+        "matchConstraints": maps(),
+        // A false condition wins over one that fails.
+        "matchConditions": [
+            { "name": "fails-without-data", "expression": "object.data.size() > 0" },
+            { "name": "has-data", "expression": "has(object.data)" },
+        ],
+        "variables": [{ "name": "huge", "expression": huge }],
+        "validations": [
+            { "expression": "object.?data.read.orValue('no') == 'no' || variables.huge != []" },
+            { "expression": "authorizer.requestResource.check('delete').allowed()" },
+        ],
+    });
+    make(&mut admin, "validatingadmissionpolicies", "costly", policy).await;
+    let binding = json!({ "policyName": "costly", "validationActions": ["Deny"] });
+    make(&mut admin, "validatingadmissionpolicybindings", "costly", binding).await;
+    check(&mut admin, ask(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "empty" } })), 201, "").await;
+    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("unread", &json!({ "a": "" }))), 201, "").await;
+    let why = "fails to evaluate: operation cancelled: actual cost limit exceeded";
+    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("read", &json!({ "read": "yes" }))), 422, why).await;
+}

@@ -14,7 +14,7 @@ use super::{
     capacity::{self, Consumed},
     claim::{Claim, Constraint, Wish},
     pool::{Pool, PoolId},
-    selector::Rules,
+    selector::{Answers, Rules},
     slice::{Device, Slice},
 };
 use crate::node::Node;
@@ -136,8 +136,8 @@ fn fitting<'a>(
             continue;
         }
         for slice in pool.current.iter().filter(|slice| slice.concerns(node)) {
-            let answers: Vec<_> =
-                class.iter().chain(&wish.selectors).map(|selector| slice.answers(selector, rules)).collect();
+            let answers = class.iter().chain(&wish.selectors).map(|selector| rules.answers(selector, slice));
+            let answers = answers.collect::<Result<Vec<_>, _>>()?;
             for (at, device) in slice.spec.devices.iter().enumerate() {
                 let offer = Offer { id, pool, slice, device, at };
                 if slice.place_of(device).reaches(node) && offer.meets(&answers)? {
@@ -179,7 +179,7 @@ fn consumed(device: &Device) -> impl Iterator<Item = ((String, String), &Quantit
 }
 
 impl Offer<'_> {
-    fn meets(&self, answers: &[std::sync::Arc<Vec<Result<bool, String>>>]) -> Result<bool, String> {
+    fn meets(&self, answers: &[Answers]) -> Result<bool, String> {
         for answers in answers {
             if !answers[self.at].clone()? {
                 return Ok(false);

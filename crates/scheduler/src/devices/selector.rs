@@ -1,16 +1,30 @@
 //! Rules in CEL that choose devices. Main type: [`Rules`].
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#device-class>.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
-use rules::{Datum, Rule, Steps};
+use rules::{COST_EXCEEDED, Datum, Rule, Steps};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::slice::Device;
+use super::slice::{Device, Slice};
 
-/// Turns of loops that a selector may take for one device.
-const STEPS_MAX: i64 = 100_000;
+/// Cost units that all selectors of a pod may use in one scheduling attempt, on all nodes together.
+const COST_MAX: i64 = 5_000_000;
+
+/// Cost units for preparing a device, and each of its attributes and capacities, for an evaluation.
+const DEVICE_COST: usize = 20;
+const ATTRIBUTE_COST: usize = 4;
+
+/// Cost units for remembering the answers of one selector for one slice.
+const MEMO_COST: usize = 10;
+
+pub(super) const OVER_BUDGET: &str = "device selectors exceeded the cost limit of one scheduling attempt";
+
+/// Whether each device of a slice matches a selector. An error most often means that the device lacks an attribute.
+pub(super) type Answers = Arc<Vec<Result<bool, String>>>;
 
 /// A selector as classes and claims write it.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -26,57 +40,102 @@ struct Cel {
 }
 
 impl Selector {
-    pub(super) fn text(&self) -> &str {
+    fn text(&self) -> &str {
         &self.cel.expression
     }
 }
 
-/// Selectors that are ready to be asked, by their text.
-#[derive(Debug, Default)]
-pub(super) struct Rules(BTreeMap<String, Result<Rule, String>>);
+/// Evaluates selectors during one scheduling attempt, within its budget.
+#[derive(Debug)]
+pub(super) struct Rules {
+    steps: RefCell<Steps>,
+    parsed: RefCell<HashMap<String, Rule>>,
+    /// By the addresses of the selector and the slice, which are borrowed for the whole attempt. A slice's own cache can evict
+    /// answers, but the chosen node must get the same ones again.
+    answers: RefCell<HashMap<(*const Selector, *const Slice), Answers>>,
+}
 
 impl Rules {
-    /// Reads selectors, each once.
-    pub(super) fn add<'a>(&mut self, selectors: impl IntoIterator<Item = &'a Selector>) {
-        for selector in selectors {
-            let read = || Rule::read(selector.text()).map_err(|why| format!("CEL compile error: {why}"));
-            self.0.entry(selector.text().to_owned()).or_insert_with(read);
-        }
+    pub(super) fn new() -> Self {
+        Self { steps: Steps::new(COST_MAX).into(), parsed: RefCell::default(), answers: RefCell::default() }
     }
 
-    /// Whether a device meets a selector.
+    /// Renews the budget.
+    pub(super) fn refill(&self) {
+        self.steps.replace(Steps::new(COST_MAX));
+    }
+
+    fn spend(&self, units: usize) -> Result<(), String> {
+        if self.steps.borrow().spend(units as u64) { Ok(()) } else { Err(OVER_BUDGET.to_owned()) }
+    }
+
+    /// Whether each device of a slice matches a selector.
     ///
     /// # Errors
-    /// Where that cannot be said: most often it lacks an attribute.
-    pub(super) fn ask(&self, selector: &Selector, driver: &str, device: &Device) -> Result<bool, String> {
-        let rule = self.0.get(selector.text()).ok_or("the selector is not known")?.as_ref().map_err(Clone::clone)?;
-        let told = rule.ask(&[("device", &datum(rule, driver, device))], &Steps::new(STEPS_MAX));
-        let told = told.map_err(|why| format!("on device {}: CEL runtime error: {why}", device.id))?;
-        told.as_bool().ok_or_else(|| format!("on device {}: CEL result could not be converted to bool", device.id))
+    /// The budget is exhausted. Slices keep the answers that were completed, so the next attempt gets further.
+    pub(super) fn answers(&self, selector: &Selector, slice: &Slice) -> Result<Answers, String> {
+        self.spend(1 + slice.spec.devices.len() / 16)?;
+        let key = (std::ptr::from_ref(selector), std::ptr::from_ref(slice));
+        if let Some(answers) = self.answers.borrow().get(&key) {
+            return Ok(answers.clone());
+        }
+        self.spend(MEMO_COST + selector.text().len() / 64)?;
+        let answers = slice.answers(selector.text(), || self.evaluate(selector.text(), slice))?;
+        self.answers.borrow_mut().insert(key, answers.clone());
+        Ok(answers)
+    }
+
+    fn evaluate(&self, text: &str, slice: &Slice) -> Result<Answers, String> {
+        let mut parsed = self.parsed.borrow_mut();
+        if !parsed.contains_key(text) {
+            self.spend(4 * text.len())?;
+        }
+        let rule = parsed.entry(text.to_owned()).or_insert_with(|| Rule::stored(text));
+        let mut answers = Vec::new();
+        for device in &slice.spec.devices {
+            self.spend(DEVICE_COST + ATTRIBUTE_COST * (device.attributes.len() + device.capacity.len()))?;
+            let result = rule.ask(&[("device", &datum(&slice.spec.driver, device))], &self.steps.borrow());
+            // Running out of the attempt's budget says nothing about the selector, and must not be cached.
+            self.spend(0)?;
+            let failed = |why: &str| Err(format!("on device {}: {why}", device.id));
+            let answer = match result.as_ref().map(Datum::as_bool) {
+                Ok(Some(matches)) => Ok(matches),
+                Ok(None) => failed("CEL result could not be converted to bool"),
+                Err(why) => failed(&format!("CEL runtime error: {why}")),
+            };
+            if result.is_err_and(|why| why == COST_EXCEEDED) {
+                // The remaining devices are not worth the same cost again.
+                answers.resize(slice.spec.devices.len(), answer);
+                break;
+            }
+            answers.push(answer);
+        }
+        Ok(answers.into())
     }
 }
 
 /// A device as selectors see it. A domain of which it has nothing is an empty map, not a mistake.
-fn datum(rule: &Rule, driver: &str, device: &Device) -> Datum {
+fn datum(driver: &str, device: &Device) -> Datum {
     let attributes = device.attributes.iter().map(|(name, value)| (name, attribute(value)));
     let capacity = device.capacity.iter().map(|(name, one)| (name, Datum::quantity(&one.value.0.to_string())));
     let fields = [
         ("driver", Datum::text(driver)),
-        ("attributes", by_domain(rule, attributes)),
-        ("capacity", by_domain(rule, capacity)),
+        ("attributes", by_domain(attributes)),
+        ("capacity", by_domain(capacity)),
         ("allowMultipleAllocations", Datum::bool(device.allow_multiple_allocations)),
     ];
     Datum::map(fields.map(|(name, value)| (name.to_owned(), value)))
 }
 
-fn by_domain<'a>(rule: &Rule, values: impl Iterator<Item = (&'a String, Datum)>) -> Datum {
-    let mut domains: BTreeMap<&str, Vec<(String, Datum)>> = rule.texts().map(|text| (text, Vec::new())).collect();
+fn by_domain<'a>(values: impl Iterator<Item = (&'a String, Datum)>) -> Datum {
+    let mut domains: BTreeMap<&str, Vec<(String, Datum)>> = BTreeMap::new();
     for (name, value) in values {
         if let Some((domain, id)) = name.split_once('/') {
             domains.entry(domain).or_default().push((id.to_owned(), value));
         }
     }
-    Datum::map(domains.into_iter().map(|(domain, values)| (domain.to_owned(), Datum::map(values))))
+    let domains = domains.into_iter().map(|(domain, values)| (domain.to_owned(), Datum::map(values)));
+    Datum::map_with_default(domains, Datum::map([]))
 }
 
 fn attribute(value: &Value) -> Datum {

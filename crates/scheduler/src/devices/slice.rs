@@ -2,13 +2,13 @@
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-slice-v1/>.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::capacity::{Amount, Capacity};
-use super::selector::{Rules, Selector};
+use super::selector::Answers;
 use crate::{
     node::{Node, Taint},
     raw,
@@ -17,9 +17,6 @@ use crate::{
 
 /// Selectors whose answers a slice remembers: few are used, and they are forgotten together with the slice.
 const REMEMBERED_MAX: usize = 64;
-
-/// Whether each device of a slice meets a selector.
-type Answers = Arc<Vec<Result<bool, String>>>;
 
 /// A ResourceSlice.
 #[derive(Debug, Default, Deserialize)]
@@ -155,19 +152,22 @@ impl Slice {
         if matches!(self.place, Place::PerDevice) { &device.place } else { &self.place }
     }
 
-    /// Whether each of its devices meets a selector; worked out once.
-    pub(super) fn answers(&self, selector: &Selector, rules: &Rules) -> Answers {
+    /// Whether each of its devices matches the selector with this text. Calls `evaluate` unless that is cached.
+    pub(super) fn answers(
+        &self,
+        selector: &str,
+        evaluate: impl FnOnce() -> Result<Answers, String>,
+    ) -> Result<Answers, String> {
         let mut known = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(answers) = known.get(selector.text()) {
-            return answers.clone();
+        if let Some(answers) = known.get(selector) {
+            return Ok(answers.clone());
         }
-        let all = self.spec.devices.iter().map(|device| rules.ask(selector, &self.spec.driver, device));
-        let answers = Answers::new(all.collect());
+        let answers = evaluate()?;
         if known.len() >= REMEMBERED_MAX {
             known.clear();
         }
-        known.insert(selector.text().to_owned(), answers.clone());
-        answers
+        known.insert(selector.to_owned(), answers.clone());
+        Ok(answers)
     }
 }
 

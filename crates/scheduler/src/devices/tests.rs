@@ -125,6 +125,17 @@ fn a_claim_gets_devices_that_meet_its_selectors() {
 }
 
 #[test]
+fn costly_selectors_fail_the_attempt() {
+    let slices = [slice(gpus(&["x"; 100]), &json!({}))];
+    let huge = format!("[['x']]{}[0].size() > 0", ".map(a, a+a+a+a+a+a+a+a+a+a)".repeat(12));
+    gets(&slices, &json!({ "selectors": [rule(&huge)] }), "CEL runtime error: operation cancelled");
+    // Each evaluation is within its own limit.
+    let costly = format!("['x']{}[0] != ''", ".map(a, a+a+a+a+a+a+a+a+a+a)".repeat(6));
+    gets(&slices, &json!({ "selectors": [rule(&costly)] }), super::selector::OVER_BUDGET);
+    gets(&[slice(gpus(&["x"; 2]), &json!({}))], &json!({ "selectors": [rule(&costly)] }), "a: 0");
+}
+
+#[test]
 fn devices_are_where_their_slices_say() {
     let at = |place: Value| {
         let mut slice = slice(gpus(&["x"]), &json!({}));

@@ -32,6 +32,7 @@ pub(crate) struct Wants<'a> {
     extended: Vec<(&'a Extended, &'a str)>,
     rules: Rules,
     steps: Cell<u32>,
+    is_verified: bool,
 }
 
 impl<'a> Wants<'a> {
@@ -47,14 +48,12 @@ impl<'a> Wants<'a> {
             allocated: Vec::new(),
             open: Vec::new(),
             extended: Vec::new(),
-            rules: Rules::default(),
+            rules: Rules::new(),
+            is_verified: false,
             steps: Cell::new(STEPS_MAX),
         };
         for one in &pod.extended {
-            if let Some(name) = devices.class_of(&one.resource)
-                && let Some(class) = devices.classes.get(name)
-            {
-                wants.rules.add(&class.spec.selectors);
+            if let Some(name) = devices.class_of(&one.resource) {
                 wants.extended.push((one, name));
             }
         }
@@ -68,25 +67,28 @@ impl<'a> Wants<'a> {
             } else if devices.promises.contains_key(&key) {
                 return Err(format!("resource claim {key} is in the process of being allocated"));
             } else {
-                wants.prepare(claim)?;
+                wants.check_classes(claim)?;
                 wants.open.push((key, claim));
             }
         }
         Ok(wants)
     }
 
-    fn prepare(&mut self, claim: &'a Claim) -> Result<(), String> {
-        for wish in claim.requests.iter().flat_map(|request| &request.wishes) {
-            let missing = || format!("request {}: device class {} does not exist", wish.name, wish.class);
-            let class = self.devices.classes.get(&wish.class).ok_or_else(missing)?;
-            self.rules.add(class.spec.selectors.iter().chain(&wish.selectors));
-        }
-        Ok(())
+    fn check_classes(&self, claim: &Claim) -> Result<(), String> {
+        let mut wishes = claim.requests.iter().flat_map(|request| &request.wishes);
+        let missing = wishes.find(|wish| !self.devices.classes.contains_key(&wish.class));
+        missing.map_or(Ok(()), |wish| Err(format!("request {}: device class {} does not exist", wish.name, wish.class)))
+    }
+
+    /// For a node that is known to have the devices, so that they are not searched for again.
+    pub(crate) fn verified(self) -> Self {
+        Self { is_verified: true, ..self }
     }
 
     /// As [`Self::on`], for the node that is chosen: what was found there once is found again, however long others took.
     pub(crate) fn on_chosen(&self, node: &Node) -> Vec<Grant> {
         self.steps.set(STEPS_MAX);
+        self.rules.refill();
         self.on(node).unwrap_or_default()
     }
 
@@ -127,9 +129,9 @@ impl<'a> Wants<'a> {
         is_known && !extended::has_plugin(node, resource)
     }
 
-    /// Whether it wants no device.
+    /// Whether no devices have to be searched for.
     pub(crate) fn is_empty(&self) -> bool {
-        self.allocated.is_empty() && self.open.is_empty() && self.extended.is_empty()
+        self.is_verified || (self.allocated.is_empty() && self.open.is_empty() && self.extended.is_empty())
     }
 
     /// A claim whose devices are of no use on a node.

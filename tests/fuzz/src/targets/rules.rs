@@ -36,6 +36,20 @@ pub(super) const EXPRESSION: Target = Target {
     },
 };
 
+/// Regular expressions in Go's syntax: one that passes validation also compiles.
+pub(super) const REGEXP: Target = Target {
+    name: "regular expressions",
+    run: |bytes| {
+        let pattern = text(bytes);
+        if rules::regexp::validate(&pattern).is_ok()
+            && let Err(why) = Steps::new(20_000).is_match(&pattern, "web-1.ä")
+        {
+            assert_eq!(why, rules::COST_EXCEEDED, "{pattern}");
+        }
+    },
+    seeds: || texts(&[r"^[\w-.]+(?i:a|b{1,3}?)\b\Q.*\E$", r"(?P<n>[^]a-c[:digit:]\x{e4}]*)\pN{,2}\012(?s-m).\z"]),
+};
+
 /// Paths of printer columns.
 pub(super) const JSON_PATH: Target = Target {
     name: "column paths",

@@ -1,9 +1,10 @@
 //! What a version of a definition may say. Main function: [`check_all`]. What all versions say alike is told once, where definitions had it
 //! before they had versions: paths are upstream's.
 
+use rules::Steps;
 use serde_json::Value;
 
-use super::super::structural;
+use super::super::{structural, values};
 use super::SPEC;
 use crate::field::{Errors, Path};
 use crate::kinds::read::{items, text};
@@ -15,7 +16,10 @@ const SELECTABLE_MAX: usize = 8;
 /// Checks all versions.
 pub(super) fn check_all(versions: &[Value], errors: &mut Errors) {
     let parent = SPEC.child("versions");
-    let alike = |field: &str| versions.windows(2).all(|two| two[0].get(field) == two[1].get(field));
+    let is_shared = |field: &&str| versions.windows(2).all(|two| two[0].get(*field) == two[1].get(*field));
+    let fields = ["subresources", "additionalPrinterColumns", "selectableFields", "schema"];
+    let shared: Vec<&str> = fields.into_iter().filter(is_shared).collect();
+    let (alike, steps) = (|field: &str| shared.contains(&field), values::budget());
     for (index, version) in versions.iter().enumerate() {
         let own = parent.index(index);
         let wrong = names::dns1035_label(text(version, "/name"));
@@ -30,16 +34,16 @@ pub(super) fn check_all(versions: &[Value], errors: &mut Errors) {
         part("subresources", scale);
         part("additionalPrinterColumns", columns);
         part("selectableFields", selectable);
-        schema(version, &own, alike("schema").then_some(index), errors);
+        schema(version, &own, alike("schema").then_some(index), &steps, errors);
     }
 }
 
-fn schema(version: &Value, own: &Path<'_>, shared: Option<usize>, errors: &mut Errors) {
+fn schema(version: &Value, own: &Path<'_>, shared: Option<usize>, steps: &Steps, errors: &mut Errors) {
     let (own, common) = (own.child("schema"), SPEC.child("validation"));
     match (version.pointer("/schema/openAPIV3Schema"), shared) {
         (None, _) => errors.required(&own.child("openAPIV3Schema"), "schemas are required"),
-        (Some(written), None) => structural::check(written, &own.child("openAPIV3Schema"), errors),
-        (Some(written), Some(0)) => structural::check(written, &common.child("openAPIV3Schema"), errors),
+        (Some(written), None) => structural::check(written, &own.child("openAPIV3Schema"), steps, errors),
+        (Some(written), Some(0)) => structural::check(written, &common.child("openAPIV3Schema"), steps, errors),
         _ => {}
     }
 }

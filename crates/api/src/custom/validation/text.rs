@@ -1,20 +1,17 @@
 //! Whether the rules of a schema make sense: they can be read, fit the types around them, and cost no more than they may. Main function:
-//! [`check`]. Limits are upstream's, with room for estimates that are coarser: a definition that works there works here.
+//! [`check`]. The estimates and their limits are upstream's.
 
-use rules::types::{Object, REQUEST_BYTES, least};
+use rules::types::{REQUEST_BYTES, least};
 use rules::{Found, Rule, Type};
 use serde_json::Value;
 
 use crate::expression::{self, Wanted};
 use crate::field::{Errors, Path};
-use crate::kinds::read::{is_true, text};
+use crate::kinds::read::{is_true, items, text};
 
 /// Steps that one rule may be estimated to take, and all of a version.
 const COST_MAX: u64 = 10_000_000;
 const TOTAL_MAX: u64 = 100_000_000;
-
-/// How much coarser estimates are here.
-const ROOM: u64 = 10;
 
 /// Where a schema stands.
 #[derive(Clone, Default)]
@@ -29,7 +26,7 @@ struct Place {
 pub(in crate::custom) fn check(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
     let mut total = 0;
     level(schema, true, at, &Place { many: Some(1), lost: None }, &mut total, errors);
-    if total / ROOM > TOTAL_MAX {
+    if total > TOTAL_MAX {
         errors.forbidden(
             at,
             exceeds("x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema", total, TOTAL_MAX),
@@ -38,18 +35,15 @@ pub(in crate::custom) fn check(schema: &Value, at: &Path<'_>, errors: &mut Error
 }
 
 fn level(schema: &Value, is_root: bool, at: &Path<'_>, place: &Place, total: &mut u64, errors: &mut Errors) {
-    let all = schema.get("x-kubernetes-validations").and_then(Value::as_array).into_iter().flatten();
-    let parent = at.child("x-kubernetes-validations");
-    let this = if is_root { Type::Object(Object::Whole(schema)) } else { Type::of(schema) };
-    for (index, one) in all.enumerate() {
-        told(one, schema, &parent.index(index), errors);
-        let cost = rule(one, &this, &parent.index(index), place, errors);
-        let many = place.many.unwrap_or(REQUEST_BYTES / (least(schema) + 1));
-        let cost = cost.saturating_mul(many);
-        if cost / ROOM > COST_MAX {
-            errors.forbidden(&parent.index(index).child("rule"), exceeds("estimated rule cost", cost, COST_MAX));
+    let all = items(schema, "/x-kubernetes-validations");
+    if !all.is_empty() {
+        let parent = at.child("x-kubernetes-validations");
+        let this = if is_root { Type::of_resource(schema) } else { Type::of(schema) };
+        let many = place.many.unwrap_or_else(|| REQUEST_BYTES / (least(schema) + 1));
+        for (index, one) in all.iter().enumerate() {
+            told(one, schema, &parent.index(index), errors);
+            *total = total.saturating_add(rule(one, &this, &parent.index(index), (place, many), errors));
         }
-        *total = total.saturating_add(cost);
     }
     for (name, one) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
         level(one, false, &at.child("properties").key(name), place, total, errors);
@@ -65,7 +59,7 @@ fn level(schema: &Value, is_root: bool, at: &Path<'_>, place: &Place, total: &mu
     }
     if let Some(values) = schema.get("additionalProperties").filter(|values| values.is_object()) {
         let path = at.child("additionalProperties");
-        let place = below(&path, "maxProperties", text(schema, "/x-kubernetes-map-type") != "atomic");
+        let place = below(&path, "maxProperties", true);
         level(values, false, &path, &place, total, errors);
     }
 }
@@ -103,14 +97,14 @@ fn leads(path: &str, schema: &Value) -> bool {
     found.is_some_and(|below| rest.is_empty() || leads(rest, below))
 }
 
-/// Checks one rule; returns what it costs at most.
-fn rule(one: &Value, this: &Type<'_>, path: &Path<'_>, place: &Place, errors: &mut Errors) -> u64 {
+/// Checks one rule that applies to at most `many` values. Returns its estimated cost for all of them.
+fn rule(one: &Value, this: &Type<'_>, path: &Path<'_>, (place, many): (&Place, u64), errors: &mut Errors) -> u64 {
     let old = match is_true(one, "/optionalOldSelf") {
         true => Type::Optional(this.clone().into()),
         false => this.clone(),
     };
     let scope = [("self", this.clone()), ("oldSelf", old)];
-    let mut cost = 0;
+    let mut cost = 0_u64;
     for (field, missing) in [("rule", "rule is not specified"), ("messageExpression", "must be non-empty if specified")]
     {
         let Some(written) = one.get(field).and_then(Value::as_str) else { continue };
@@ -119,9 +113,18 @@ fn rule(one: &Value, this: &Type<'_>, path: &Path<'_>, place: &Place, errors: &m
             errors.required(&path, missing);
             continue;
         }
+        let mut count = |estimate: u64, errors: &mut Errors| {
+            if estimate > COST_MAX {
+                errors.forbidden(&path, exceeds(&format!("estimated {field} cost"), estimate, COST_MAX));
+            }
+            cost = cost.saturating_add(estimate);
+        };
         match expression::check(written, &scope, Wanted::Any) {
-            Ok(Found { is: Type::Any | Type::Bool, cost: steps }) if field == "rule" => cost += steps,
-            Ok(Found { is: Type::Any | Type::Text(_), cost: steps }) if field != "rule" => cost += steps,
+            Ok(Found { is: Type::Any | Type::Bool, cost }) if field == "rule" => {
+                count(cost.saturating_mul(many), errors)
+            }
+            // Upstream counts a message once.
+            Ok(Found { is: Type::Any | Type::Text(_), cost }) if field != "rule" => count(cost, errors),
             Ok(_) if field == "rule" => errors.invalid(&path, written, "cel expression must evaluate to a bool"),
             Ok(_) => errors.invalid(&path, written, "messageExpression must evaluate to a string"),
             Err(why) => errors.invalid(&path, written, why),
@@ -137,8 +140,11 @@ fn rule(one: &Value, this: &Type<'_>, path: &Path<'_>, place: &Place, errors: &m
 }
 
 fn exceeds(what: &str, cost: u64, most: u64) -> String {
-    let factor = cost / most;
-    let factor = if factor > 100 { "more than 100x".to_owned() } else { format!("{factor}x") };
+    let factor = match cost as f64 / most as f64 {
+        factor if factor > 100.0 => "more than 100x".to_owned(),
+        factor if factor < 1.5 => format!("{factor:.6}x"),
+        factor => format!("{factor:.1}x"),
+    };
     format!(
         "{what} exceeds budget by factor of {factor} (try simplifying the rule, or adding maxItems, maxProperties, and maxLength where arrays, maps, and strings are declared)"
     )
@@ -179,6 +185,29 @@ mod tests {
         ] {
             let told = told(list, rule);
             assert!(told.first().is_some_and(|told| told.contains(why)), "{rule}: {told:?}");
+        }
+    }
+
+    #[test]
+    fn estimates_accept_and_reject_as_upstream_does() {
+        let (text, short) = (json!({ "type": "string" }), json!({ "type": "string", "maxLength": 63 }));
+        let labels = json!({ "type": "object", "maxProperties": 4096, "additionalProperties": short });
+        let list = |most: u64| json!({ "type": "array", "maxItems": most, "items": text });
+        let object = json!({ "type": "object", "properties": { "namespace": text } });
+        for (mut spec, rule, excess) in [
+            (labels, "self.all(k, !k.contains('*'))", None),
+            (list(100), "self.all(x, x in ['a', 'b'])", None),
+            (object, "has(self.namespace)", None),
+            (list(31), "self.all(x, x.contains('a'))", None),
+            (list(32), "self.all(x, x.contains('a'))", Some("factor of 1.006647x")),
+        ] {
+            spec["x-kubernetes-validations"] = json!([{ "rule": rule }]);
+            let mut errors = Errors::new();
+            check(&json!({ "type": "object", "properties": { "spec": spec } }), &Path::new("schema"), &mut errors);
+            match excess {
+                None => assert!(errors.is_empty(), "{rule}: {errors:?}"),
+                Some(excess) => assert!(errors.0[0].detail.contains(excess), "{rule}: {errors:?}"),
+            }
         }
     }
 }

@@ -1,0 +1,117 @@
+//! URLs as Go's `net/url` reads them: an absolute URL or an absolute path, with nothing normalized.
+//! Spec: <https://kubernetes.io/docs/reference/using-api/cel/#kubernetes-url-library>.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::Arc;
+
+use super::{Declarations, Returns};
+use crate::meter::{Error, Meter, Outcome};
+use crate::value::{Lookup, Map, Value};
+
+pub(super) const FUNCTIONS: Declarations = &[
+    (Returns::Bool, &["isURL"]),
+    (Returns::Text, &["getEscapedPath", "getHost", "getHostname", "getPort", "getScheme"]),
+    (Returns::Scalar, &["url"]),
+    (Returns::Collection, &["getQuery"]),
+];
+
+/// The text of a valid URL.
+#[derive(Debug)]
+pub(crate) struct Url {
+    pub(crate) text: Arc<str>,
+}
+
+#[derive(Default)]
+pub(super) struct Parts<'a> {
+    scheme: &'a str,
+    /// With the port, and with the brackets of an IPv6 address.
+    host: &'a str,
+    path: &'a str,
+    query: &'a str,
+}
+
+pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
+    let text = match (name, arguments) {
+        ("isURL", [Value::String(text)]) => return Ok(Value::Bool(parse(text).is_some())),
+        ("url", [Value::String(text)]) => text,
+        (_, [Value::Url(url)]) => &url.text,
+        _ => return Err(Error::NoOverload),
+    };
+    let parts = parse(text).ok_or("URL parse error during conversion from string")?;
+    let (hostname, port) = split_port(parts.host);
+    Ok(match name {
+        "url" => Value::Url(Arc::new(Url { text: text.clone() })),
+        "getScheme" => Value::text(&parts.scheme.to_ascii_lowercase()),
+        "getHost" => Value::text(parts.host),
+        "getHostname" => Value::text(hostname.trim_start_matches('[').trim_end_matches(']')),
+        "getPort" => Value::text(port),
+        "getEscapedPath" => meter.charge_text(3 * parts.path.len()).map(|()| Value::text(&escape_path(parts.path)))?,
+        "getQuery" => query(meter, parts.query)?,
+        _ => return Err(Error::NoOverload),
+    })
+}
+
+pub(super) fn parse(text: &str) -> Option<Parts<'_>> {
+    if text.bytes().any(|byte| byte.is_ascii_control()) {
+        return None;
+    }
+    let text = text.split_once('#').map_or(text, |(before, _)| before);
+    let (text, query) = text.split_once('?').unwrap_or((text, ""));
+    let is_scheme = |scheme: &str| {
+        scheme.starts_with(|first: char| first.is_ascii_alphabetic())
+            && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte))
+    };
+    let (scheme, rest) = text.split_once(':').filter(|(scheme, _)| is_scheme(scheme)).unwrap_or(("", text));
+    if !rest.starts_with('/') {
+        // `mailto:a@b` has neither a host nor a path.
+        return (!scheme.is_empty()).then_some(Parts { scheme, query, ..Parts::default() });
+    }
+    let (authority, path) =
+        rest.strip_prefix("//").map_or(("", rest), |rest| rest.split_at(rest.find('/').unwrap_or(rest.len())));
+    let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
+    let is_valid = !authority.contains([' ', '\\', '^', '`', '{', '|', '}'])
+        && split_port(host).1.bytes().all(|byte| byte.is_ascii_digit())
+        && (!host.starts_with('[') || split_port(host).0.ends_with(']'))
+        && unescape(path).is_some();
+    is_valid.then_some(Parts { scheme, host, path, query })
+}
+
+fn split_port(host: &str) -> (&str, &str) {
+    host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).unwrap_or((host, ""))
+}
+
+fn unescape(text: &str) -> Option<String> {
+    let (mut bytes, mut decoded) = (text.bytes(), Vec::new());
+    while let Some(byte) = bytes.next() {
+        let mut digit = || char::from(bytes.next()?).to_digit(16);
+        decoded.push(if byte == b'%' { (digit()? * 16 + digit()?) as u8 } else { byte });
+    }
+    Some(String::from_utf8_lossy(&decoded).into_owned())
+}
+
+fn escape_path(path: &str) -> String {
+    let mut escaped = String::new();
+    for byte in path.bytes() {
+        match byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:@[]/%".contains(&byte) {
+            true => escaped.push(byte.into()),
+            false => _ = write!(escaped, "%{byte:02X}"),
+        }
+    }
+    escaped
+}
+
+/// A map from each key to the list of its values. Pairs that cannot be decoded are left out.
+fn query(meter: &Meter<'_>, query: &str) -> Outcome {
+    let mut values: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+    for pair in query.split('&').filter(|pair| !pair.is_empty() && !pair.contains(';')) {
+        meter.charge(10 + pair.len() as u64 / 4)?;
+        let pair = pair.replace('+', " ");
+        let (key, value) = pair.split_once('=').unwrap_or((&pair, ""));
+        if let Some((key, value)) = unescape(key).zip(unescape(value)) {
+            values.entry(key).or_default().push(Value::text(&value));
+        }
+    }
+    let entries = values.into_iter().map(|(key, values)| (Value::text(&key), Value::list(values)));
+    Ok(Value::Map(Map::new(entries.collect(), Lookup::Exact)))
+}

@@ -1,0 +1,67 @@
+//! Calls that are macros: `has`, comprehensions and bindings.
+
+use crate::ast::{Binding, Comprehension, Expr, Fold, Kind, Name, Selection};
+
+pub(super) enum Macro {
+    Has,
+    Bind(Binding),
+    Filter,
+    Comprehension { fold: Fold, two_variables: bool },
+}
+
+/// The macro that a call stands for. `count` includes the receiver.
+pub(super) fn find(name: &str, is_method: bool, count: usize) -> Option<Macro> {
+    let (fold, two_variables) = match (name, is_method, count) {
+        ("has", false, 1) => return Some(Macro::Has),
+        ("cel.bind", false, 3) => return Some(Macro::Bind(Binding::Plain)),
+        ("optMap", true, 3) => return Some(Macro::Bind(Binding::OptMap)),
+        ("optFlatMap", true, 3) => return Some(Macro::Bind(Binding::OptFlatMap)),
+        ("filter", true, 3) => return Some(Macro::Filter),
+        ("all", true, 3 | 4) => (Fold::All, count == 4),
+        ("exists", true, 3 | 4) => (Fold::Exists, count == 4),
+        ("exists_one" | "existsOne", true, 3 | 4) => (Fold::ExistsOne, count == 4),
+        ("map", true, 3 | 4) => (Fold::List, false),
+        ("sortBy", true, 3) => (Fold::SortBy, false),
+        ("transformList", true, 4 | 5) => (Fold::List, true),
+        ("transformMap", true, 4 | 5) => (Fold::Map, true),
+        ("transformMapEntry", true, 4 | 5) => (Fold::MapEntries, true),
+        _ => return None,
+    };
+    Some(Macro::Comprehension { fold, two_variables })
+}
+
+impl Macro {
+    /// Returns `None` if an argument does not have the form that the macro needs.
+    pub(super) fn expand(self, arguments: Vec<Expr>) -> Option<Kind> {
+        let mut arguments = arguments.into_iter();
+        let first = arguments.next()?;
+        Some(match self {
+            Self::Has => match *first.kind {
+                Kind::Select { operand, field, mode: Selection::Plain } => {
+                    Kind::Select { operand, field, mode: Selection::Presence }
+                }
+                _ => return None,
+            },
+            Self::Bind(mode) => {
+                let (second, body) = (arguments.next()?, arguments.next()?);
+                let (name, value) = if mode == Binding::Plain { (first, second) } else { (second, first) };
+                Kind::Bind { name: variable(&name)?, value, body, mode }
+            }
+            Self::Filter => {
+                let (body, filter) = (arguments.next()?, arguments.next());
+                let (range, first) = (first, variable(&body)?);
+                Kind::Comprehension(Comprehension { fold: Fold::List, range, first, second: None, filter, body })
+            }
+            Self::Comprehension { fold, two_variables } => {
+                let (range, first) = (first, variable(&arguments.next()?)?);
+                let second = if two_variables { Some(variable(&arguments.next()?)?) } else { None };
+                let (body, filter) = (arguments.next_back()?, arguments.next());
+                Kind::Comprehension(Comprehension { fold, range, first, second, filter, body })
+            }
+        })
+    }
+}
+
+fn variable(expr: &Expr) -> Option<Name> {
+    if let Kind::Ident(name) = &*expr.kind { Some(name.clone()) } else { None }
+}
