@@ -66,6 +66,26 @@ fn says(sandbox: &Sandbox, node: &str, host: &str, path: &str, expect: &str) -> 
     })
 }
 
+/// Namespace `b` has no Service, so its rule answers 503 once it applies.
+fn owned(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
+    kubectl.prints("create namespace b", "", &["created"])?;
+    kubectl.prints(
+        "create ingress late -n b --rule=plain.test/late=none:80 --rule=b.test/=none:80",
+        "",
+        &["created"],
+    )?;
+    becomes("get -n b events", &["HostnameConflict", "it belongs to namespace a"]).run(kubectl, "b")?;
+    all_say(sandbox, "b.test", "/", " 503 ")?;
+    all_say(sandbox, "plain.test", "/late", " 404 ")?;
+    kubectl.prints(
+        "create configmap -n kube-system mesh-ingress --from-literal=shared-hosts=plain.test:b",
+        "",
+        &["created"],
+    )?;
+    all_say(sandbox, "plain.test", "/late", " 503 ")?;
+    kubectl.prints("delete -n b ingress late", "", &["deleted"]).map(drop)
+}
+
 /// By TLS, where the certificate of the Secret is the only one believed.
 fn secure(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let made = rcgen::generate_simple_self_signed(["*.secure.test".to_owned()])?;
@@ -277,6 +297,7 @@ fn requests_from_outside_reach_pods_from_every_node() {
         all_say(&sandbox, "plain.test", "/other", " 404 ")?;
         all_say(&sandbox, "guarded.test", "/", " 503 ")
     });
+    steps.step("another namespace cannot serve a host until it is shared", || owned(&sandbox, &kubectl));
     steps.step("a certificate is shown once it is there, and clients are sent to it", || secure(&sandbox, &kubectl));
     steps
         .step("a load balancer's Service has its port of the nodes, and gives it back", || yielded(&sandbox, &kubectl));

@@ -130,6 +130,7 @@ fn claims_get_volumes_that_last_as_long_as_they_are_wanted() {
         all(KEPT, &kubectl)?;
         has_folders(&sandbox, 2)
     });
+    steps.step("a missing directory fails the mount until it is restored", || lost(&sandbox, &kubectl));
     steps.step("a claim that is deleted is made anew, with its pod", || {
         all(REPLACED, &kubectl)?;
         has_folders(&sandbox, 2)
@@ -140,6 +141,22 @@ fn claims_get_volumes_that_last_as_long_as_they_are_wanted() {
     });
     steps.step("what is retained is released, and its folder stays", || retains(&sandbox, &kubectl));
     steps.end();
+}
+
+fn lost(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
+    let volume = kubectl.prints("get pvc data-db-0 -o jsonpath={.spec.volumeName}", "", &["pvc-"])?;
+    let node = kubectl.prints("get pod db-0 -o jsonpath={.spec.nodeName}", "", &["node-"])?;
+    eventually("the volume is marked as used", GONE, || {
+        kubectl.prints(&format!("get pv {volume} -o yaml"), "", &["local.mesh.dev/initialized"])
+    })?;
+    let home = sandbox.home(node.trim());
+    let (directory, moved) = (home.join("data/volumes").join(volume.trim()), home.join("data/moved"));
+    std::fs::rename(&directory, &moved)?;
+    row("delete pod db-0 --timeout=60s", &["deleted"]).run(kubectl, "")?;
+    becomes("describe pod db-0", &["FailedMount", "the volume's data is missing"]).run(kubectl, "")?;
+    ensure!(!directory.exists(), "the directory was created again");
+    std::fs::rename(&moved, &directory)?;
+    becomes("exec db-0 -- cat /data/more", &["kept"]).run(kubectl, "")
 }
 
 fn retains(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
