@@ -5,7 +5,7 @@
 #   kubectl --kubeconfig kubeconfig get nodes
 #
 # Every node serves the API: 127.0.0.1:6443 is node-1, :6444 node-2, and so on. Kill any of them and go on with another.
-# `mesh chaos kill|pause|partition|loss|slow-disk|clock node-2 --compose PROJECT` breaks one as root, `mesh chaos heal` mends; the project is
+# `mesh chaos kill|pause|partition|loss|delay|bandwidth|slow-disk|clock node-2 --compose PROJECT` breaks one as root, `mesh chaos heal` mends; the project is
 # named after this folder. `docker compose down --volumes` removes every trace.
 
 x-node: &node
