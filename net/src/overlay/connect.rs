@@ -19,6 +19,7 @@ use super::{
 use crate::{
     Caller, Protocol,
     callers::opens,
+    hints::canonical,
     pool::connect_any,
     tls::{self, Expect},
 };
@@ -248,6 +249,14 @@ impl Engine {
                 error!(%error, "dialing panicked");
             }
             pause = (pause * 2).clamp(REDIAL_FIRST, REDIAL_MAX);
+        }
+    }
+
+    /// Dials a peer at its new address at once, so that its tunnel is replaced before the path counts as dead.
+    pub(super) fn redial(self: &Arc<Self>, slot: Arc<Slot>) {
+        let addresses = &slot.peer.load_full().addresses;
+        if slot.standing().is_none_or(|tunnel| !addresses.contains(&canonical(tunnel.address()))) {
+            tokio::spawn(self.clone().dial_once(slot, false));
         }
     }
 

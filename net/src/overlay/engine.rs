@@ -174,6 +174,7 @@ impl Engine {
         let table = self.table.load();
         let is_known = |peer: &OverlayPeer| table.get(peer.id).is_some_and(|known| known.key == peer.key);
         let changed = self.directory.replace(self.me, peers.into_iter().filter(is_known).collect());
+        changed.moved.into_iter().for_each(|slot| self.redial(slot));
         for id in changed.removed {
             if let Some(keeper) = keepers.remove(&id) {
                 keeper.abort();

@@ -2,6 +2,7 @@
 //!
 //! Both sides may dial. Of two connections both sides keep that of the node with the lower id, and of two by the same node the
 //! newer, since whoever dials again has lost the one before. A restarted peer is told by its instance: it has lost them all.
+//! The lower id wins only a race: a peer that dials long after the present tunnel came up has lost that one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,6 +24,9 @@ use super::{
 };
 use crate::NodeId;
 
+/// Two dials that cross end within this time of each other: a handshake and a greeting time out sooner.
+const RACE_WINDOW: Duration = Duration::from_secs(4);
+
 /// Where a tunnel came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Origin {
@@ -40,8 +44,8 @@ pub(super) struct Slot {
     pub(super) peer: ArcSwap<OverlayPeer>,
     /// The tunnel in use; it may have ended.
     pub(super) tunnel: ArcSwapOption<Tunnel>,
-    /// Where that came from; held while it is replaced.
-    origin: Mutex<Option<Origin>>,
+    /// Where that came from, and when; held while it is replaced.
+    origin: Mutex<Option<(Origin, Instant)>>,
     /// Counts the tunnels, so that those who wait for one wake.
     pub(super) adopted: watch::Sender<u64>,
     /// When something came last that only the peer can have sent.
@@ -80,10 +84,12 @@ impl Slot {
         self.hear();
         let mut present = self.origin.lock();
         let old = self.standing();
-        if old.is_some() && present.is_some_and(|present| is_kept(me.min(self.id), present, origin)) {
+        if old.is_some()
+            && present.is_some_and(|(present, since)| is_kept(me.min(self.id), present, since.elapsed(), origin))
+        {
             return Some(tunnel);
         }
-        *present = Some(origin);
+        *present = Some((origin, Instant::now()));
         self.tunnel.store(Some(tunnel));
         self.adopted.send_modify(|count| *count += 1);
         old
@@ -98,8 +104,14 @@ impl Slot {
 }
 
 /// Whether the present tunnel stays although another one came; those dialed by `preferred` are the better ones.
-fn is_kept(preferred: NodeId, present: Origin, new: Origin) -> bool {
-    present.instance == new.instance && present.dialed_by == preferred && new.dialed_by != preferred
+///
+/// An old tunnel never stays. If its address is dead, the peer's repeated dials would count as heartbeats and keep it in use
+/// until QUIC's idle timeout.
+fn is_kept(preferred: NodeId, present: Origin, age: Duration, new: Origin) -> bool {
+    age < RACE_WINDOW
+        && present.instance == new.instance
+        && present.dialed_by == preferred
+        && new.dialed_by != preferred
 }
 
 /// What packets ask for.
@@ -119,6 +131,8 @@ pub(super) struct Directory {
 pub(super) struct Changed {
     /// Peers that are new.
     pub(super) added: Vec<Arc<Slot>>,
+    /// Peers whose addresses changed.
+    pub(super) moved: Vec<Arc<Slot>>,
     /// Nodes that are peers no more.
     pub(super) removed: Vec<NodeId>,
     /// All ranges that peers have now.
@@ -149,10 +163,13 @@ impl Directory {
     pub(super) fn replace(&self, me: NodeId, peers: Vec<OverlayPeer>) -> Changed {
         let mut slots = self.slots.lock();
         let mut before = std::mem::take(&mut *slots);
-        let mut added = Vec::new();
+        let (mut added, mut moved) = (Vec::new(), Vec::new());
         for peer in peers.into_iter().filter(|peer| peer.id != me) {
             let slot = match before.remove(&peer.id) {
                 Some(slot) => {
+                    if slot.peer.load().addresses != peer.addresses {
+                        moved.push(slot.clone());
+                    }
                     slot.peer.store(Arc::new(peer));
                     slot
                 }
@@ -172,7 +189,7 @@ impl Directory {
             paths.retain(|id, _| slots.contains_key(id));
             paths.extend(added.iter().map(|slot| (slot.id, PathState::Unknown)));
         });
-        Changed { added, removed, ranges }
+        Changed { added, moved, removed, ranges }
     }
 
     fn routes_to<'a>(&self, slots: impl Iterator<Item = &'a Arc<Slot>>) -> (Routes<Arc<Slot>>, BTreeSet<IpNet>) {
@@ -218,8 +235,9 @@ mod tests {
         for (present, new, kept) in [(low, high, true), (low, low, false), (high, low, false), (high, high, false)] {
             let present = Origin { dialed_by: present, instance: 1 };
             let new = Origin { dialed_by: new, instance: 1 };
-            assert_eq!(is_kept(low, present, new), kept, "{present:?} {new:?}");
-            assert!(!is_kept(low, present, Origin { instance: 2, ..new }), "it was restarted");
+            assert_eq!(is_kept(low, present, Duration::ZERO, new), kept, "{present:?} {new:?}");
+            assert!(!is_kept(low, present, RACE_WINDOW, new), "the peer has lost the present one");
+            assert!(!is_kept(low, present, Duration::ZERO, Origin { instance: 2, ..new }), "it was restarted");
         }
     }
 
@@ -245,6 +263,16 @@ mod tests {
         assert_eq!(directory.paths.borrow()[&NodeId(2)], PathState::Alive);
         assert_eq!(replace(&[]), (vec![], 2, 0));
         assert!(directory.paths.borrow().is_empty());
+    }
+
+    #[test]
+    fn a_peer_with_other_addresses_has_moved() {
+        let directory = Directory::new(Vec::new());
+        let at =
+            |address: &str| OverlayPeer { addresses: vec![address.parse().unwrap()], ..peer(1, 1, "10.42.1.0/24") };
+        let moved = ["10.0.0.1:1", "10.0.0.1:1", "10.0.0.2:1"]
+            .map(|address| directory.replace(NodeId(9), vec![at(address)]).moved.len());
+        assert_eq!(moved, [0, 0, 1]);
     }
 
     #[test]

@@ -11,6 +11,9 @@ use serde_json::{Value, json};
 /// How long a change may take to show on a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
 
+/// The same for traffic between pods. Less than the idle timeout of a tunnel, which would hide a dead one that stays in use.
+const TRAFFIC_LIMIT: Duration = Duration::from_secs(30);
+
 const INGRESS: &str = r#"{"apiVersion":"networking.k8s.io/v1","kind":"Ingress","metadata":{"name":"web"},"spec":{"rules":[{"host":
 "web.test","http":{"paths":[{"path":"/","pathType":"Prefix","backend":{"service":{"name":"web","port":{"number":80}}}}]}}]}}"#;
 
@@ -60,7 +63,7 @@ fn follows(sandbox: &Sandbox) -> Result<()> {
     }
     let kubectl = kubectl(sandbox, "node-1")?;
     for (from, to) in nodes.iter().zip(nodes.iter().cycle().skip(1)) {
-        eventually(&format!("traffic from {from} to {to}"), LIMIT, || {
+        eventually(&format!("traffic from {from} to {to}"), TRAFFIC_LIMIT, || {
             let ip = kubectl.prints(&format!("get pod server-{to} -o jsonpath={{.status.podIP}}"), "", &[])?;
             kubectl.prints(&format!("exec server-{from} -- timeout 3 wget -qO- http://{ip}:8080/"), "", &["yes"])
         })?;
