@@ -7,6 +7,7 @@ use super::Cli;
 /// Commands that have it not, each with the reason.
 const OTHERWISE: &[(&str, &str)] = &[
     ("mesh backup", "-o names its file; `mesh backup verify` tells what it is of"),
+    ("mesh chaos forward", "internal: started by `mesh chaos delay` and `bandwidth`"),
     ("mesh completion", "a script for a shell"),
     ("mesh manual", "writes files"),
     ("mesh dataplane", "runs, and tells its log"),
