@@ -6,6 +6,7 @@ mod http;
 mod names;
 mod nodes;
 mod past;
+mod routes;
 mod rules;
 mod streams;
 mod who;
@@ -35,6 +36,8 @@ pub const TARGETS: &[Target] = &[
     nodes::ANNOUNCEMENT,
     names::PACKET,
     names::IMAGE,
+    routes::REGEX,
+    routes::SOURCE,
     rules::EXPRESSION,
     rules::REGEXP,
     rules::JSON_PATH,

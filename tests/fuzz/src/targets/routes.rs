@@ -1,0 +1,48 @@
+//! What tenants write in Ingresses, and what data planes receive of it.
+
+use routing::{Asked, Source, Table};
+use serde_json::json;
+
+use super::{text, texts};
+use crate::Target;
+
+fn find(source: &Source, path: &str) -> Option<routing::Found> {
+    let (method, headers) = (http::Method::GET, http::HeaderMap::new());
+    Table::new([("web", source)]).find(&Asked {
+        port: 80,
+        host: "a.test",
+        path,
+        query: "",
+        method: &method,
+        headers: &headers,
+    })
+}
+
+/// A path's regular expression, and a request on the next line.
+pub(super) const REGEX: Target = Target {
+    name: "Ingress path",
+    run: |bytes| {
+        let input = text(bytes);
+        let (expression, path) = input.split_once('\n').unwrap_or((&input, "/"));
+        let ingress = json!({
+            "metadata": { "annotations": { "nginx.ingress.kubernetes.io/use-regex": "true" } },
+            "spec": { "rules": [{ "http": { "paths": [{ "path": expression }] } }] },
+        });
+        let source = routing::ingress::read(&ingress).source;
+        let is_served = find(&source, path).is_some();
+        let later = Source { needs: u32::MAX, ..source };
+        assert!(!is_served || find(&later, path).is_some(), "a blocked rule covers what it would have served");
+    },
+    seeds: || texts(&["/app(/|$)(.*)\n/App/a", "^/a\\.b[^]/]{2,9}|/c\n/c", "/admin/(?!login)\n/admin/%0a"]),
+};
+
+/// A source on the wire, possibly of a later release.
+pub(super) const SOURCE: Target = Target {
+    name: "route source",
+    run: |bytes| drop(Source::decode(bytes).map(|source| find(&source, "/a/b"))),
+    seeds: || {
+        texts(&[
+            r#"{"routes":[{"ports":[80],"hosts":["*.test"],"rules":[{"matches":[{"path":{"regex":["/a(.*)",true]}}],"filters":[{"later":1}]}]}]}"#,
+        ])
+    },
+};
