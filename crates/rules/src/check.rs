@@ -223,12 +223,14 @@ impl<'e, 'a> Checker<'e, 'a> {
 
     fn map(&mut self, entries: &'e [(Expr, Element)]) -> Checked<Type<'a>> {
         self.spend(MAP_COST);
-        let mut merged = None;
+        let (mut merged, mut has_string_keys) = (None, true);
         for (key, value) in entries {
-            self.check(key)?;
+            has_string_keys &= matches!(self.check(key)?, Type::Text(_));
             self.element(value, &mut merged)?;
         }
-        Ok(Type::map(merged.unwrap_or(Type::Sized(0)), entries.len() as u64))
+        // `Type::Map` implies string keys.
+        let size = entries.len() as u64;
+        Ok(if has_string_keys { Type::map(merged.unwrap_or(Type::Sized(0)), size) } else { Type::Sized(size) })
     }
 
     fn bind(&mut self, name: &'e str, value: &'e Expr, body: &'e Expr, mode: Binding) -> Checked<Type<'a>> {
@@ -265,7 +267,6 @@ fn loop_variables<'a>(parts: &Comprehension, range: &Type<'a>) -> Checked<(Type<
         Type::List(item, _) if parts.second.is_some() => (Type::Int, Type::clone(item)),
         Type::List(item, _) => (Type::clone(item), Type::Null),
         // A schema cannot limit the length of a key, and upstream counts it as zero.
-        Type::Map(value, _) if matches!(*parts.range.kind, Kind::Map(_)) => (Type::Sized(0), Type::clone(value)),
         Type::Map(value, _) => (Type::Text(0), Type::clone(value)),
         Type::Any | Type::Sized(_) | Type::Object(_) | Type::Optional(_) => {
             (Type::Sized(range.size()), Type::Sized(range.size()))
@@ -287,8 +288,8 @@ fn fold_result<'a>(fold: Fold, range: &Type<'a>, body: Type<'a>) -> (Type<'a>, u
         Fold::ExistsOne => (Type::Bool, 2, 2),
         Fold::List => (Type::list(body, range.size()), LIST_COST + 1, LIST_COST + 2),
         Fold::SortBy => (range.clone(), LIST_COST + 1, LIST_COST + 2),
-        Fold::Map => (Type::map(body, range.size()), MAP_COST + 1, 3),
-        Fold::MapEntries => (Type::Sized(range.size()), MAP_COST + 1, 2),
+        Fold::Map if matches!(range, Type::Map(..)) => (Type::map(body, range.size()), MAP_COST + 1, 3),
+        Fold::Map | Fold::MapEntries => (Type::Sized(range.size()), MAP_COST + 1, 2),
     }
 }
 

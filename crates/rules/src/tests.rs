@@ -58,6 +58,7 @@ fn macros() {
         self.list.all(i, x, x == i + 1) && self.labels.existsOne(k, v, k + v == 'ax')
         self.list.transformList(i, x, i != 1, i + x) == [1, 5] && self.labels.transformMap(k, v, k + v) == {'a': 'ax'}
         self.labels.transformMapEntry(k, v, {v: k}) == {'x': 'a'}
+        cel.bind(m, {1: 'a'}, m.all(k, k == 1)) && ['a'].transformMap(i, v, v).all(k, k == 0)
         ['ccc', 'a', 'bb'].sortBy(x, size(x)) == ['a', 'bb', 'ccc']
         cel.bind(x, self.max, x == 5 && [1].all(x, x == 1) && x > 4)
         ",
@@ -122,6 +123,7 @@ fn kubernetes_libraries() {
         url('https://u@[::1]:443/a b?k=1&k=%32').getHost() == '[::1]:443' && url('https://[::1]:443').getHostname() == '::1'
         url('https://a:443/a b').getPort() == '443' && url('/a b').getEscapedPath() == '/a%20b' && url('/').getScheme() == ''
         url('/?k=1&k=%32').getQuery() == {'k': ['1', '2']} && !isURL('a/b') && !isURL('https://a:b:c/')
+        url('https://a/b#c').getEscapedPath() == '/b' && !isURL('https://#a') && !isURL('https://%a@b')
         !format.dns1123Label().validate('a-1').hasValue() && format.named('uuid').value().validate('x').hasValue()
         timestamp('2026-03-01T00:30:00+01:00').getDate() == 28 && timestamp('2026-03-01T00:00:00Z').getHours('-01:30') == 22
         timestamp('2026-01-01T00:00:00Z') + duration('1h30m') == timestamp('2026-01-01T01:30:00Z')

@@ -53,10 +53,15 @@ pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcom
 }
 
 pub(super) fn parse(text: &str) -> Option<Parts<'_>> {
+    // Upstream validates the text as a request URI, in which `#` is an ordinary character, before it drops the fragment.
+    let parts = parse_request_uri(text)?;
+    text.split_once('#').map_or(Some(parts), |(before, _)| parse_request_uri(before))
+}
+
+fn parse_request_uri(text: &str) -> Option<Parts<'_>> {
     if text.bytes().any(|byte| byte.is_ascii_control()) {
         return None;
     }
-    let text = text.split_once('#').map_or(text, |(before, _)| before);
     let (text, query) = text.split_once('?').unwrap_or((text, ""));
     let is_scheme = |scheme: &str| {
         scheme.starts_with(|first: char| first.is_ascii_alphabetic())
@@ -70,10 +75,10 @@ pub(super) fn parse(text: &str) -> Option<Parts<'_>> {
     let (authority, path) =
         rest.strip_prefix("//").map_or(("", rest), |rest| rest.split_at(rest.find('/').unwrap_or(rest.len())));
     let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
-    let is_valid = !authority.contains([' ', '\\', '^', '`', '{', '|', '}'])
+    let is_valid = !authority.contains([' ', '#', '\\', '^', '`', '{', '|', '}'])
         && split_port(host).1.bytes().all(|byte| byte.is_ascii_digit())
         && (!host.starts_with('[') || split_port(host).0.ends_with(']'))
-        && unescape(path).is_some();
+        && unescape(rest).is_some();
     is_valid.then_some(Parts { scheme, host, path, query })
 }
 

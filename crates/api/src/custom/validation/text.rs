@@ -14,12 +14,11 @@ const COST_MAX: u64 = 10_000_000;
 const TOTAL_MAX: u64 = 100_000_000;
 
 /// Where a schema stands.
-#[derive(Clone, Default)]
-struct Place {
+struct Place<'a> {
     /// How often its value may occur; `None`: as often as a request has room for.
     many: Option<u64>,
     /// From where on a value cannot be told from another that was there before.
-    lost: Option<String>,
+    lost: Option<&'a Path<'a>>,
 }
 
 /// Checks the rules of the schema of a version.
@@ -34,7 +33,7 @@ pub(in crate::custom) fn check(schema: &Value, at: &Path<'_>, errors: &mut Error
     }
 }
 
-fn level(schema: &Value, is_root: bool, at: &Path<'_>, place: &Place, total: &mut u64, errors: &mut Errors) {
+fn level(schema: &Value, is_root: bool, at: &Path<'_>, place: &Place<'_>, total: &mut u64, errors: &mut Errors) {
     let all = items(schema, "/x-kubernetes-validations");
     if !all.is_empty() {
         let parent = at.child("x-kubernetes-validations");
@@ -48,18 +47,16 @@ fn level(schema: &Value, is_root: bool, at: &Path<'_>, place: &Place, total: &mu
     for (name, one) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
         level(one, false, &at.child("properties").key(name), place, total, errors);
     }
-    let below = |path: &Path<'_>, size: &str, is_told_apart: bool| Place {
-        many: place.many.zip(schema.get(size).and_then(Value::as_u64)).map(|(one, other)| one.saturating_mul(other)),
-        lost: place.lost.clone().or_else(|| (!is_told_apart).then(|| path.to_string())),
-    };
+    let many = |size: &str| Some(place.many?.saturating_mul(schema.get(size)?.as_u64()?));
     if let Some(items) = schema.get("items").filter(|items| items.is_object()) {
         let path = at.child("items");
-        let place = below(&path, "maxItems", text(schema, "/x-kubernetes-list-type") == "map");
+        let is_correlatable = text(schema, "/x-kubernetes-list-type") == "map";
+        let place = Place { many: many("maxItems"), lost: place.lost.or((!is_correlatable).then_some(&path)) };
         level(items, false, &path, &place, total, errors);
     }
     if let Some(values) = schema.get("additionalProperties").filter(|values| values.is_object()) {
         let path = at.child("additionalProperties");
-        let place = below(&path, "maxProperties", true);
+        let place = Place { many: many("maxProperties"), lost: place.lost };
         level(values, false, &path, &place, total, errors);
     }
 }
@@ -98,7 +95,7 @@ fn leads(path: &str, schema: &Value) -> bool {
 }
 
 /// Checks one rule that applies to at most `many` values. Returns its estimated cost for all of them.
-fn rule(one: &Value, this: &Type<'_>, path: &Path<'_>, (place, many): (&Place, u64), errors: &mut Errors) -> u64 {
+fn rule(one: &Value, this: &Type<'_>, path: &Path<'_>, (place, many): (&Place<'_>, u64), errors: &mut Errors) -> u64 {
     let old = match is_true(one, "/optionalOldSelf") {
         true => Type::Optional(this.clone().into()),
         false => this.clone(),
@@ -129,7 +126,7 @@ fn rule(one: &Value, this: &Type<'_>, path: &Path<'_>, (place, many): (&Place, u
             Ok(_) => errors.invalid(&path, written, "messageExpression must evaluate to a string"),
             Err(why) => errors.invalid(&path, written, why),
         }
-        if let Some(lost) = place.lost.as_ref().filter(|_| written.contains("oldSelf"))
+        if let Some(lost) = place.lost.filter(|_| written.contains("oldSelf") && !errors.is_full())
             && Rule::read(written).is_ok_and(|rule| rule.names("oldSelf"))
         {
             let why = format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {lost}");
