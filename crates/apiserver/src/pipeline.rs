@@ -21,6 +21,9 @@ use crate::{
     verbs::{self, watch::Feed},
 };
 
+/// Warnings of one response. Each is an HTTP header, and clients limit the size of those.
+pub const WARNINGS_MAX: usize = 256;
+
 /// Who asks.
 pub type User = auth::User;
 
@@ -130,10 +133,10 @@ impl Reply {
         Self { code: 201, ..Self::ok(object) }
     }
 
-    /// Adds warnings.
+    /// Adds warnings, up to [`WARNINGS_MAX`] in total.
     #[must_use]
     pub fn warn(mut self, warnings: impl IntoIterator<Item = String>) -> Self {
-        self.warnings.extend(warnings);
+        self.warnings.extend(warnings.into_iter().take(WARNINGS_MAX.saturating_sub(self.warnings.len())));
         self
     }
 }

@@ -101,11 +101,16 @@ fn amounts(quota: &Value, pointer: &str, path: &Path<'_>, errors: &mut Errors) {
 fn plain_scopes(quota: &Value, path: &Path<'_>, errors: &mut Errors) {
     let all = || quota.pointer("/spec/scopes").cloned().unwrap_or_default();
     let named: Vec<&str> = items(quota, "/spec/scopes").iter().filter_map(Value::as_str).collect();
+    let mut seen = BTreeSet::new();
     for scope in &named {
+        if errors.is_full() {
+            return;
+        }
         if !SCOPES.contains(scope) {
             errors.invalid(path, all(), "unsupported scope");
+        } else if seen.insert(scope) {
+            misfits(quota, scope, "/spec/scopes", path, errors);
         }
-        misfits(quota, scope).for_each(|()| errors.invalid(path, all(), "unsupported scope applied to resource"));
     }
     conflicts(&named).for_each(|()| errors.invalid(path, all(), "conflicting scopes"));
 }
@@ -113,14 +118,14 @@ fn plain_scopes(quota: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn selected_scopes(quota: &Value, path: &Path<'_>, errors: &mut Errors) {
     let list = "/spec/scopeSelector/matchExpressions";
     let named: Vec<&str> = items(quota, list).iter().map(|one| text(one, "/scopeName")).collect();
+    let mut seen = BTreeSet::new();
     for one in items(quota, list) {
         let scope = text(one, "/scopeName");
         if !SCOPES.contains(&scope) {
             errors.invalid(&path.child("scopeName"), scope, "unsupported scope");
+        } else if seen.insert(scope) {
+            misfits(quota, scope, "/spec/scopeSelector", path, errors);
         }
-        let selector = || quota.pointer("/spec/scopeSelector").cloned().unwrap_or_default();
-        let wrong = "unsupported scope applied to resource";
-        misfits(quota, scope).for_each(|()| errors.invalid(path, selector(), wrong));
         operator(scope, one, path, errors);
     }
     let all = || quota.pointer(list).cloned().unwrap_or_default();
@@ -148,9 +153,18 @@ fn operator(scope: &str, one: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// One for each resource that the scope cannot go with.
-fn misfits(quota: &Value, scope: &str) -> impl Iterator<Item = ()> {
-    entries(quota, "/spec/hard").filter(move |(name, _)| !scope_fits(scope, name)).map(|_| ())
+/// Adds an error for each resource that a scope cannot apply to. Each error quotes the field at `quoted`.
+fn misfits(quota: &Value, scope: &str, quoted: &str, path: &Path<'_>, errors: &mut Errors) {
+    for _ in entries(quota, "/spec/hard").filter(|(name, _)| !scope_fits(scope, name)) {
+        if errors.is_full() {
+            return;
+        }
+        errors.invalid(
+            path,
+            quota.pointer(quoted).cloned().unwrap_or_default(),
+            "unsupported scope applied to resource",
+        );
+    }
 }
 
 /// One for each pair of scopes that exclude each other.

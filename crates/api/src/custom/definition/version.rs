@@ -97,7 +97,7 @@ fn selectable(version: &Value, path: &Path<'_>, errors: &mut Errors) {
     if all.len() > SELECTABLE_MAX {
         errors.too_many(&parent, all.len(), SELECTABLE_MAX);
     }
-    let mut seen = Vec::new();
+    let mut seen = std::collections::BTreeSet::new();
     for (index, field) in all.iter().enumerate() {
         let (said, own) = (text(field, "/jsonPath"), parent.index(index));
         let path = own.child("jsonPath");
@@ -114,8 +114,8 @@ fn selectable(version: &Value, path: &Path<'_>, errors: &mut Errors) {
                 let why = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed.";
                 errors.invalid(&path, said, why);
             }
-            Some(_) if seen.contains(&said) => errors.duplicate(&path, said),
-            Some(_) => seen.push(said),
+            Some(_) if !seen.insert(said) => errors.duplicate(&path, said),
+            Some(_) => {}
         }
     }
 }

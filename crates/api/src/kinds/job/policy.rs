@@ -2,6 +2,8 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-failure-policy>,
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#success-policy>.
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 
 use super::super::{
@@ -102,11 +104,12 @@ fn exit_codes(spec: &Value, wanted: &Value, path: &Path<'_>, errors: &mut Errors
     } else if values.len() > CODES {
         errors.too_many(&path, values.len(), CODES);
     }
+    let mut seen = HashSet::new();
     for (index, value) in values.iter().enumerate() {
         if operator == "In" && value == 0 {
             errors.invalid(&path.index(index), value.clone(), "must not be 0 for the In operator");
         }
-        if values[..index].contains(value) {
+        if !seen.insert(value) {
             errors.duplicate(&path.index(index), value.clone());
         }
     }

@@ -3,7 +3,10 @@
 //!
 //! Leaves out: annotations of alpha schedulers.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::{BTreeSet, HashSet},
+    net::IpAddr,
+};
 
 use serde_json::Value;
 
@@ -43,8 +46,9 @@ pub(super) fn node(node: &Value, errors: &mut Errors) {
 pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
     let addresses = items(new, "/status/addresses");
     let path = STATUS.child("addresses");
+    let mut seen = HashSet::new();
     for (index, address) in addresses.iter().enumerate() {
-        if addresses[..index].contains(address) {
+        if !seen.insert(address) {
             errors.duplicate(&path.index(index), address.clone());
         }
     }

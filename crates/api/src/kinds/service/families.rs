@@ -1,6 +1,8 @@
 //! Addresses and address families of a Service: checks, and the choice of families that a cluster's ranges allow.
 //! Main functions: [`check`], [`choose`]. Spec: <https://kubernetes.io/docs/concepts/services-networking/dual-stack/>.
 
+use std::collections::HashSet;
+
 use serde_json::{Value, json};
 
 use super::fields::{HEADLESS, cluster_ips, families, has_selector, is_headless, needs_cluster_ip, service_type};
@@ -41,12 +43,12 @@ pub fn check(service: &Value, errors: &mut Errors) {
     }
     check_single(service, errors);
     let path = SPEC.child("ipFamilies");
-    let all = families(service);
+    let (all, mut seen) = (families(service), HashSet::new());
     for (index, family) in all.iter().enumerate() {
         if !FAMILIES.contains(family) {
             errors.not_supported(&path.index(index), *family, &FAMILIES);
         }
-        if all[..index].contains(family) {
+        if !seen.insert(family) {
             errors.duplicate(&path.index(index), *family);
         }
     }
