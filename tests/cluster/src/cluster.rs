@@ -139,7 +139,7 @@ impl Cluster {
     }
 
     /// One kubeconfig for each node; a voter writes them all, since others hold no secrets.
-    fn write_kubeconfigs(&self) -> Result<()> {
+    pub fn write_kubeconfigs(&self) -> Result<()> {
         for node in &self.nodes {
             let command = format!("kubeconfig --server https://{}", node.ports.api);
             let text = self.nodes[0].command(&command).run()?.prints(&["kind: Config"])?;

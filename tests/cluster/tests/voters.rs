@@ -69,6 +69,7 @@ impl Group {
             node.ready()?;
             cluster.nodes.push(node);
         }
+        cluster.write_kubeconfigs()?;
         Ok(Self { cluster, settings })
     }
 
