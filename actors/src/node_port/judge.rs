@@ -10,6 +10,7 @@ use api::kinds::read::{is_true, text};
 use api::kinds::token::TOKEN_REVIEW;
 use apiserver::ApiError;
 use apiserver::http::body::ReplyBody;
+use apiserver::http::origin;
 use http::{Method, Request, Response, StatusCode, header};
 use node_api::Api;
 use parking_lot::Mutex;
@@ -49,10 +50,9 @@ impl Judge {
         request: &Request<B>,
         certificate: Option<&[u8]>,
     ) -> Result<(), Response<ReplyBody>> {
-        let token = bearer(request).map(Credential::Token);
         // As upstream: a certificate that does not count leaves the token.
         let mut refused = answers::text(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned());
-        for credential in certificate.map(Credential::Certificate).into_iter().chain(token) {
+        for credential in credentials(request, certificate) {
             match self.judged(request, credential).await {
                 Err(answer) if answer.status() == StatusCode::UNAUTHORIZED => refused = answer,
                 judged => return judged,
@@ -128,6 +128,13 @@ impl Credential<'_> {
     }
 }
 
+/// The credentials that count for a request, in the order in which they are tried. Without any, it is denied.
+fn credentials<'a, B>(request: &'a Request<B>, certificate: Option<&'a [u8]>) -> Vec<Credential<'a>> {
+    let certificate =
+        certificate.filter(|_| !origin::is_cross_site(request.method(), request.uri(), request.headers()));
+    certificate.map(Credential::Certificate).into_iter().chain(bearer(request).map(Credential::Token)).collect()
+}
+
 fn bearer<B>(request: &Request<B>) -> Option<&str> {
     let (scheme, token) = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     Some(token.trim()).filter(|token| scheme.eq_ignore_ascii_case("bearer") && !token.is_empty())
@@ -185,5 +192,22 @@ mod tests {
         check(Some("Bearer "), None);
         check(Some("Basic abc"), None);
         check(None, None);
+    }
+
+    #[test]
+    fn a_certificate_does_not_count_for_a_cross_site_request() {
+        let check = |headers: &[(&str, &str)], certificate: Option<&str>, expect: &[&str]| {
+            let request = Request::post("/run/n/p/c");
+            let request =
+                headers.iter().fold(request, |one, (name, value)| one.header(*name, *value)).body(()).unwrap();
+            let found = credentials(&request, certificate.map(str::as_bytes));
+            let found: Vec<_> = found.iter().map(|one| String::from_utf8_lossy(one.bytes())).collect();
+            assert_eq!(found, expect, "{headers:?}");
+        };
+        let (foreign, token) = (("origin", "https://other.example"), ("authorization", "Bearer token"));
+        check(&[], None, &[]);
+        check(&[token], Some("certificate"), &["certificate", "token"]);
+        check(&[foreign], Some("certificate"), &[]);
+        check(&[foreign, token], Some("certificate"), &["token"]);
     }
 }

@@ -15,6 +15,7 @@ use tracing::debug;
 
 use crate::{
     authz,
+    http::origin,
     pipeline::User,
     serve::{Head, Session},
     state::ServerState,
@@ -26,15 +27,19 @@ use crate::{
 /// Who makes this request, for what `asked` says (whoever that names).
 ///
 /// # Errors
-/// 401 for credentials that are no good, 403 for impersonation that is not allowed.
+/// 401 for credentials that are no good, 403 for impersonation that is not allowed and for a cross-site request without a token.
 pub(crate) async fn user(
     shared: &Arc<ServerState>,
     session: &Session,
     head: &Head,
     asked: &Attributes<'_>,
 ) -> Result<Arc<User>, ApiError> {
+    let is_cross_site = session.certificate.is_some() && origin::is_cross_site(&head.method, &head.uri, &head.headers);
     let user = match (&session.certificate, bearer(head)?.as_deref()) {
-        (Some(Ok(certificate)), _) if shared.trust.takes(certificate, clock::unix_seconds()) => {
+        (_, None) if is_cross_site => {
+            return Err(api::status::Status::failure(403, "Forbidden", origin::DENIED, None).into());
+        }
+        (Some(Ok(certificate)), _) if !is_cross_site && shared.trust.takes(certificate, clock::unix_seconds()) => {
             Arc::clone(&certificate.user)
         }
         (_, Some(token)) => Arc::new(of_token(shared, token).await?),

@@ -6,5 +6,6 @@ mod by_name;
 pub mod connection;
 mod gather;
 pub mod listener;
+pub mod origin;
 pub mod query;
 pub mod tls;
