@@ -30,7 +30,7 @@ fn main() -> std::process::ExitCode {
     match command::run(cli).and_then(|()| written()) {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {}", telemetry::chain(&error));
+            eprintln!("error: {}", text::printable(&telemetry::chain(&error)));
             std::process::ExitCode::FAILURE
         }
     }

@@ -20,11 +20,26 @@ impl Output {
     /// Prints an answer: the value to programs, the words to people.
     pub(crate) fn tell(self, value: &(impl Serialize + ?Sized), words: impl Display) -> Result<()> {
         match self {
-            Self::Json => println!("{}", serde_json::to_string_pretty(value)?),
+            Self::Json => println!("{}", printable(&serde_json::to_string_pretty(value)?)),
             Self::Table => println!("{words}"),
         }
         Ok(())
     }
+}
+
+/// Escapes the control characters of text that users may have written, so that a terminal shows them instead of obeying
+/// them. Newlines and tabs are kept. The escapes are those of JSON, so a JSON document keeps its value.
+pub(crate) fn printable(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        let overrides_direction = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if overrides_direction || character.is_control() && !matches!(character, '\n' | '\t') {
+            escaped += &format!("\\u{:04x}", u32::from(character));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
 }
 
 /// Whether standard output takes colours: a terminal does, unless its user has said no (<https://no-color.org>).
@@ -74,6 +89,7 @@ pub(crate) fn table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) ->
 
 fn laid_out(header: &[&str], rows: impl Iterator<Item = Vec<String>>, limit: Option<usize>) -> String {
     let header = header.iter().map(|&cell| cell.to_owned()).collect();
+    let rows = rows.map(|row| row.iter().map(|cell| printable(cell)).collect());
     let rows: Vec<Vec<String>> = std::iter::once(header).chain(rows).collect();
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
@@ -109,7 +125,7 @@ fn folded(text: &str, width: usize) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{laid_out, seconds};
+    use super::{laid_out, printable, seconds};
 
     #[test]
     fn a_narrow_terminal_folds_the_last_column_and_a_pipe_does_not() {
@@ -130,5 +146,16 @@ mod tests {
         for wrong in ["", "7", "h", "-1h", "0s", "1w", "1.5h", "99999999999999999d"] {
             assert_eq!(read(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn control_characters_are_escaped() {
+        let hostile = "a\x1b]0;title\x07\r\u{9b}2J\u{202e}é";
+        let escaped = r"a\u001b]0;title\u0007\u000d\u009b2J\u202eé";
+        assert_eq!(printable(hostile), escaped);
+        assert_eq!(laid_out(&["X"], [vec![hostile.to_owned()]].into_iter(), None), format!("X\n{escaped}"));
+        let json = printable(&serde_json::to_string_pretty(&[hostile]).unwrap());
+        assert!(!json.contains('\u{9b}'));
+        assert_eq!(serde_json::from_str::<[String; 1]>(&json).unwrap(), [hostile]);
     }
 }

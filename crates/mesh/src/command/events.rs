@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::logs::{ReaderArgs, encoded, lines, server};
-use crate::text::{Output, age, table};
+use crate::text::{Output, age, printable, table};
 
 const HEADER: [&str; 6] = ["NAMESPACE", "LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE"];
 
@@ -52,7 +52,7 @@ pub(crate) async fn run(args: EventsArgs) -> Result<()> {
     let take = |lines: &[&[u8]]| {
         let events: Vec<Value> = lines.iter().filter_map(|line| told(line)).collect();
         match args.reader.ask.output {
-            Output::Json => events.iter().for_each(|event| println!("{event}")),
+            Output::Json => events.iter().for_each(|event| println!("{}", printable(&event.to_string()))),
             // Nobody knows how wide those are that come.
             Output::Table if args.follow => {
                 let header = (!std::mem::replace(&mut is_begun, true)).then(|| HEADER.map(ToOwned::to_owned));
@@ -76,7 +76,7 @@ pub(crate) async fn run(args: EventsArgs) -> Result<()> {
 fn told(line: &[u8]) -> Option<Value> {
     let entry: Value = serde_json::from_slice(line).ok()?;
     if let Some(warning) = entry["warning"].as_str() {
-        eprintln!("warning: {warning}");
+        eprintln!("warning: {}", printable(warning));
         return None;
     }
     Some(entry)
@@ -130,15 +130,16 @@ fn row(event: &Value, now: Timestamp) -> [String; 6] {
     let count = event.pointer("/series/count").or(event.get("count")).and_then(Value::as_i64).unwrap_or(1);
     let seen = if count > 1 { format!("{last} (x{count} over {first})") } else { last };
     let object = format!("{}/{}", text("/involvedObject/kind"), text("/involvedObject/name"));
-    let message = text("/message").trim().replace('\n', " ");
     [
         text("/metadata/namespace").to_owned(),
         seen,
         text("/type").to_owned(),
         text("/reason").to_owned(),
         object,
-        message,
+        text("/message").trim().to_owned(),
     ]
+    // Users write all of these fields. A newline in one of them could forge another row.
+    .map(|cell| printable(&cell.replace('\n', " ")))
 }
 
 #[cfg(test)]
@@ -174,5 +175,16 @@ mod tests {
             "lastTimestamp": "2026-01-01T23:57:00Z",
         });
         assert_eq!(row(&event, now), ["shop", "3m (x5 over 24h)", "Warning", "BackOff", "Pod/web", "back-off"]);
+    }
+
+    #[test]
+    fn no_field_reaches_the_terminal_unescaped() {
+        let hostile = "\x1b[2J\n\u{9b}";
+        let event = json!({
+            "involvedObject": { "kind": hostile, "name": hostile }, "type": hostile, "reason": hostile, "message": hostile,
+        });
+        let line = fixed(&row(&event, Timestamp::UNIX_EPOCH));
+        assert!(!line.contains(char::is_control), "{line:?}");
+        assert_eq!(line.matches(r"\u001b[2J \u009b").count(), 5);
     }
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::admin::{Request, client};
 use crate::cli::Ask;
 use crate::kubeconfig::{self, Server};
-use crate::text::{Output, colours, painted};
+use crate::text::{Output, colours, painted, printable};
 
 /// How long a certificate is good that this command gets for itself on a node.
 const CERTIFICATE_SECONDS: i64 = 3600;
@@ -160,11 +160,11 @@ impl Style {
     fn show(&self, line: &[u8]) -> Option<String> {
         let entry: Value = serde_json::from_slice(line).ok()?;
         if let Some(warning) = entry["warning"].as_str() {
-            eprintln!("warning: {warning}");
+            eprintln!("warning: {}", printable(warning));
             return None;
         }
         if self.json {
-            return Some(format!("{entry}\n"));
+            return Some(printable(&format!("{entry}\n")));
         }
         let text = |name: &str| entry[name].as_str().unwrap_or_default();
         let mut who = format!("{}/{}", text("pod"), text("container"));
