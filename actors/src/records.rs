@@ -5,6 +5,7 @@ mod events;
 mod figures;
 mod logs;
 mod objects;
+mod workers;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use apiserver::records::RecordsError;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
-use futures::{FutureExt, StreamExt};
+use futures::{StreamExt, TryFutureExt};
 use history::{Block, Choice, Labels, Limits, Part as Hour, Question, Run, Store};
 use kubelet::accounts;
 use kubelet::config::Kept;
@@ -18,6 +18,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::{debug, warn};
 
 use super::objects::{Objects, Teller};
+use super::workers::Workers;
 use super::{Figures, Part};
 use crate::context::Context;
 use supervisor::Error;
@@ -30,6 +31,12 @@ const TRIM_TICKS: u32 = 60;
 
 /// Values of one answer: as many as Prometheus reads for a query on a small machine.
 const VALUES_MAX: usize = 10_000_000;
+
+/// Series in one response to a query for labels.
+const LABEL_SETS_MAX: usize = 200_000;
+
+/// Reads stored metrics. A job is one hour of one query, so long queries take turns with short ones.
+static READERS: Workers = Workers::new(2);
 
 /// What the kernel tells of waiting: file, kind of row, name of the figure.
 const PRESSURES: &[(&str, &str, &str)] = &[
@@ -123,45 +130,62 @@ fn waited(text: &str, row: &str) -> Option<f64> {
 /// Answers a question, an hour a part; nothing where no figures are kept.
 pub(super) fn answer(context: &Arc<Context>, question: Question) -> BoxStream<'static, Part> {
     let Some(store) = context.figures.get().cloned() else { return stream::empty().boxed() };
-    let choice = match Choice::new(&question) {
-        Ok(choice) => Arc::new(choice),
-        Err(error) => return stream::iter([Err(RecordsError::Invalid(error.to_string()))]).boxed(),
-    };
     let opening = async move {
-        let finding = choice.clone();
-        let found = tokio::task::spawn_blocking(move || store.lock().find(&finding)).await.unwrap_or_default();
-        if question.only_labels {
-            return stream::iter([labels(found, choice).await]).boxed();
-        }
-        let read = move |hour: Hour| {
-            let choice = choice.clone();
-            async move { tokio::task::spawn_blocking(move || hour.read(&choice)).await.ok().flatten() }
-        };
-        let blocks = stream::iter(found).then(read).filter_map(std::future::ready);
-        let mut count = 0;
-        let parts = blocks.filter(|block| std::future::ready(!block.ticks.is_empty())).map(move |block| {
-            count += block.runs.iter().map(|run| run.values.len()).sum::<usize>();
-            let why = "query processing would load too many samples into memory in query execution";
-            if count > VALUES_MAX {
-                Err(RecordsError::Invalid(why.to_owned()))
-            } else {
-                Ok(Bytes::from(block.encode()))
-            }
+        let only_labels = question.only_labels;
+        let finding = READERS.run(move |_| {
+            let choice = Choice::new(&question).map_err(|error| RecordsError::Invalid(error.to_string()))?;
+            let hours = store.lock().find(&choice);
+            Ok::<_, RecordsError>((hours, Arc::new(choice)))
         });
-        parts.boxed()
+        let (hours, choice) = finding.await??;
+        let parts = if only_labels { stream::once(labels(hours, choice)).boxed() } else { samples(hours, choice) };
+        Ok::<_, RecordsError>(parts)
     };
-    opening.flatten_stream().boxed()
+    opening.try_flatten_stream().boxed()
 }
 
-/// Which figures there are in all of these, each once.
+/// The selected samples, one part for each hour that has any.
+fn samples(hours: Vec<Hour>, choice: Arc<Choice>) -> BoxStream<'static, Part> {
+    let read = move |hour: Hour| {
+        let choice = choice.clone();
+        READERS.run(move |_| {
+            let block = hour.read(&choice).filter(|block| !block.ticks.is_empty())?;
+            Some((block.runs.iter().map(|run| run.values.len()).sum::<usize>(), block.encode()))
+        })
+    };
+    let mut total = 0;
+    let parts =
+        stream::iter(hours).then(read).filter_map(|read| std::future::ready(read.transpose())).map(move |read| {
+            let (count, encoded) = read?;
+            total += count;
+            if total > VALUES_MAX {
+                let why = "query processing would load too many samples into memory in query execution";
+                return Err(RecordsError::Invalid(why.to_owned()));
+            }
+            Ok(Bytes::from(encoded))
+        });
+    parts.boxed()
+}
+
+/// The label sets of the selected series, each once.
 async fn labels(hours: Vec<Hour>, choice: Arc<Choice>) -> Part {
-    let gather = move || {
-        let blocks = hours.into_iter().filter_map(|hour| hour.read(&choice));
-        let all: BTreeSet<Labels> = blocks.flat_map(|block| block.runs).map(|run| run.labels).collect();
+    let mut all: BTreeSet<Labels> = BTreeSet::new();
+    for hour in hours {
+        let choice = choice.clone();
+        let adding = READERS.run(move |_| {
+            all.extend(hour.read(&choice).into_iter().flat_map(|block| block.runs).map(|run| run.labels));
+            all
+        });
+        all = adding.await?;
+        if all.len() > LABEL_SETS_MAX {
+            return Err(RecordsError::Invalid(format!("more than {LABEL_SETS_MAX} series match: select fewer")));
+        }
+    }
+    let encoding = READERS.run(move |_| {
         let runs = all.into_iter().map(|labels| Run { labels, first: 0, values: Vec::new() });
         Bytes::from(Block { ticks: Vec::new(), runs: runs.collect() }.encode())
-    };
-    tokio::task::spawn_blocking(gather).await.map_err(|error| RecordsError::Failed(error.to_string()))
+    });
+    encoding.await
 }
 
 #[cfg(test)]

@@ -14,16 +14,20 @@ use logs::count::{self, Count};
 use logs::{Answer, Assembler, Line, Question, QuestionError, Sieve, Source, Written};
 use runtime::log::{LogReader, LogWatcher, ReadOptions};
 use serde::Serialize;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::debug;
 
 use super::Part;
+use super::workers::Workers;
 use crate::context::Context;
 
 /// Searches at once; others wait. Each may take a core.
-static SEARCHES: Semaphore = Semaphore::const_new(2);
+static SEARCHES: Workers = Workers::new(2);
+
+/// Compiles and runs the regexes of queries that follow logs.
+static FILTERS: Workers = Workers::new(2);
 
 /// How long a search may read: what it found by then is its answer, and it says so.
 const SEARCH_TIME: Duration = Duration::from_secs(8);
@@ -47,13 +51,16 @@ const RESYNC: Duration = Duration::from_secs(10);
 pub(super) fn answer(context: &Arc<Context>, question: Question) -> BoxStream<'static, Part> {
     let (root, node) = (context.config.data_dir.join("logs"), context.name.clone());
     if question.follow {
-        return match (Sieve::new(&question), context.streams.watcher()) {
-            (Ok(sieve), Ok(watcher)) => {
-                followed(Follower { root, node, sieve: Arc::new(sieve), since: question.since, watcher })
-            }
-            (Err(error), _) => refusal(RecordsError::Invalid(error.to_string())),
-            (_, Err(error)) => refusal(RecordsError::Failed(error.to_string())),
+        let (watcher, since) = match context.streams.watcher() {
+            Ok(watcher) => (watcher, question.since),
+            Err(error) => return refusal(RecordsError::Failed(error.to_string())),
         };
+        let following = FILTERS.run(move |_| Sieve::new(&question)).map(move |compiled| match compiled {
+            Ok(Ok(sieve)) => followed(Follower { root, node, sieve: Arc::new(sieve), since, watcher }),
+            Ok(Err(error)) => refusal(RecordsError::Invalid(error.to_string())),
+            Err(error) => refusal(error),
+        });
+        return following.flatten_stream().boxed();
     }
     searched(move |is_late| logs::search(&root, &node, &question, is_late), |answer| answer.parts(PART_BYTES))
 }
@@ -64,25 +71,19 @@ pub(super) fn counts(context: &Arc<Context>, count: Count) -> BoxStream<'static,
     searched(move |is_late| count::count(&root, &node, &count, is_late), |counts| counts.parts(PART_NUMBERS))
 }
 
-/// Searches when it is its turn; `search` is told, whenever it asks, whether its time is over.
+/// Queues a search. The function passed to `search` returns true after the deadline, or once the caller has left.
 pub(super) fn searched<T: Serialize + Send + 'static>(
     search: impl FnOnce(&dyn Fn() -> bool) -> Result<T, QuestionError> + Send + 'static,
     parts: fn(T) -> Vec<T>,
 ) -> BoxStream<'static, Part> {
-    let searching = async move {
-        let _place = SEARCHES.acquire().await;
-        let search = move || {
-            let began = Instant::now();
-            search(&|| began.elapsed() > SEARCH_TIME)
-        };
-        let parts: Vec<Part> = match tokio::task::spawn_blocking(search).await {
-            Ok(Ok(answer)) => parts(answer).iter().map(part).collect(),
-            Ok(Err(error)) => vec![Err(RecordsError::Invalid(error.to_string()))],
-            Err(error) => vec![Err(RecordsError::Failed(error.to_string()))],
-        };
-        stream::iter(parts)
-    };
-    searching.flatten_stream().boxed()
+    let searching = SEARCHES.run(move |cancelled| {
+        let began = Instant::now();
+        match search(&|| cancelled.is_cancelled() || began.elapsed() > SEARCH_TIME) {
+            Ok(answer) => parts(answer).iter().map(part).collect(),
+            Err(error) => vec![Err(RecordsError::Invalid(error.to_string()))],
+        }
+    });
+    searching.map(|parts| stream::iter(parts.unwrap_or_else(|error| vec![Err(error)]))).flatten_stream().boxed()
 }
 
 fn refusal(error: RecordsError) -> BoxStream<'static, Part> {
@@ -161,7 +162,7 @@ impl Follower {
 
     async fn look(&self) -> Written {
         let (root, node, sieve) = (self.root.clone(), self.node.clone(), self.sieve.clone());
-        tokio::task::spawn_blocking(move || logs::written(&root, &node, &sieve)).await.unwrap_or_default()
+        FILTERS.run(move |_| logs::written(&root, &node, &sieve)).await.unwrap_or_default()
     }
 }
 
@@ -185,17 +186,39 @@ async fn read(follower: Follower, source: Source, log: PathBuf, parts: mpsc::Sen
     };
     let mut assembler = Assembler::default();
     while let Ok(Some(entries)) = reader.next().await {
-        let mut answer = Answer { sources: vec![source.clone()], ..Answer::default() };
+        let mut lines = Vec::new();
         let mut take = |time: &[u8], is_error: bool, text: &[u8]| {
-            if sieve.takes_stream(is_error) && sieve.takes_text(text) {
-                let [time, text] = [time, text].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-                answer.lines.push(Line { time, source: 0, is_error, text });
+            if sieve.takes_stream(is_error) {
+                lines.push((time.to_vec(), is_error, text.to_vec()));
             }
         };
         entries.split(|byte| *byte == b'\n').for_each(|entry| assembler.push(entry, &mut take));
-        if !answer.lines.is_empty() && parts.send(part(&answer)).await.is_err() {
+        let sent = match filtered(&sieve, lines).await {
+            Ok(lines) if lines.is_empty() => continue,
+            Ok(lines) => part(&Answer { sources: vec![source.clone()], lines, ..Answer::default() }),
+            Err(error) => Err(error),
+        };
+        if parts.send(sent).await.is_err() {
             break;
         }
     }
     log
+}
+
+/// Applies the line filters to lines given as time, whether from stderr, and text. Regexes run off the serving threads.
+async fn filtered(sieve: &Arc<Sieve>, lines: Vec<(Vec<u8>, bool, Vec<u8>)>) -> Result<Vec<Line>, RecordsError> {
+    let (is_slow, sieve) = (sieve.has_regex_filters(), sieve.clone());
+    let filter = move |is_cancelled: &dyn Fn() -> bool| -> Vec<Line> {
+        let lines = lines.into_iter().take_while(|_| !is_cancelled()).filter(|(_, _, text)| sieve.takes_text(text));
+        let line = |(time, is_error, text): (Vec<u8>, bool, Vec<u8>)| {
+            let [time, text] = [time, text].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+            Line { time, source: 0, is_error, text }
+        };
+        lines.map(line).collect()
+    };
+    if is_slow {
+        FILTERS.run(move |cancelled| filter(&|| cancelled.is_cancelled())).await
+    } else {
+        Ok(filter(&|| false))
+    }
 }

@@ -2,7 +2,9 @@
 //! JSON, and [`Matchers`], which are ready to be used. Spec:
 //! <https://prometheus.io/docs/prometheus/latest/querying/basics/#instant-vector-selectors>.
 
-use regex::{Regex, RegexBuilder};
+use std::{collections::BTreeMap, sync::Arc};
+
+use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
 /// Longest value, in bytes.
@@ -11,11 +13,19 @@ pub const VALUE_BYTES_MAX: usize = 4 << 10;
 /// Conditions together.
 pub const MATCHERS_MAX: usize = 64;
 
-/// Bytes that a compiled expression may take.
-pub const EXPRESSION_BYTES_MAX: usize = 1 << 20;
+/// Size limits with which a regex is compiled, in turn. The regex crate does not report a size, so a regex is charged
+/// for the limits that were tried. The last one is the largest size of a single regex.
+const REGEX_SIZE_STEPS: [usize; 3] = [64 << 10, 256 << 10, 1 << 20];
+
+/// Total size of the regexes of one query.
+const REGEXES_BYTES_MAX: usize = 16 << 20;
+
+/// Charge for each character class of a case-insensitive regex. Case folding visits every code point of the class, which
+/// takes milliseconds and happens before any size limit applies.
+const CASE_FOLD_BYTES: usize = 64 << 10;
 
 /// How a value is compared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Operator {
     /// It is this.
     #[serde(rename = "=")]
@@ -31,8 +41,16 @@ pub enum Operator {
     MatchesNot,
 }
 
+impl Operator {
+    /// Whether the value is a regular expression.
+    #[must_use]
+    pub fn is_regex(self) -> bool {
+        matches!(self, Self::Matches | Self::MatchesNot)
+    }
+}
+
 /// A condition on a label. One that is absent counts as empty.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Matcher {
     /// The label.
     pub label: String,
@@ -53,42 +71,123 @@ pub enum MatcherError {
     TooMuch(String),
 }
 
-/// Conditions that hold together.
-#[derive(Debug, Default)]
-pub struct Matchers(Vec<(Matcher, Option<Regex>)>);
+/// Compiles the regexes of one query, each distinct pattern once, within one size budget.
+#[derive(Debug)]
+pub struct Regexes {
+    compiled: BTreeMap<String, Arc<Regex>>,
+    charged: usize,
+    limit: usize,
+}
 
-impl Matchers {
-    /// Checks and compiles them.
+impl Default for Regexes {
+    fn default() -> Self {
+        Self::with_limit(REGEXES_BYTES_MAX)
+    }
+}
+
+impl Regexes {
+    /// A budget of `limit` bytes.
+    #[must_use]
+    pub fn with_limit(limit: usize) -> Self {
+        Self { compiled: BTreeMap::new(), charged: 0, limit }
+    }
+
+    /// Compiles a regex that must match a whole value.
     ///
     /// # Errors
-    /// Where an expression is none, or there is too much.
+    /// If the pattern is invalid or too large, or the budget is used up.
+    pub fn anchored(&mut self, pattern: &str) -> Result<Arc<Regex>, MatcherError> {
+        self.compile(pattern, format!("^(?s:{pattern})$"))
+    }
+
+    /// Compiles a regex that may match anywhere.
+    ///
+    /// # Errors
+    /// As [`Regexes::anchored`].
+    pub fn unanchored(&mut self, pattern: &str) -> Result<Arc<Regex>, MatcherError> {
+        self.compile(pattern, pattern.to_owned())
+    }
+
+    fn compile(&mut self, pattern: &str, source: String) -> Result<Arc<Regex>, MatcherError> {
+        if pattern.len() > VALUE_BYTES_MAX {
+            return Err(MatcherError::TooMuch(format!("{VALUE_BYTES_MAX} bytes in a regular expression")));
+        }
+        if let Some(regex) = self.compiled.get(&source) {
+            return Ok(regex.clone());
+        }
+        let (folding, mut reason) = (folded_classes(pattern) * CASE_FOLD_BYTES, String::new());
+        for size in REGEX_SIZE_STEPS {
+            self.charge(size + folding)?;
+            match RegexBuilder::new(&source).size_limit(size).dfa_size_limit(2 * size).build() {
+                Ok(regex) => {
+                    // A search keeps the offsets of every capture group for every state of the automaton.
+                    self.charge(size.saturating_mul(regex.captures_len() - 1))?;
+                    return Ok(self.compiled.entry(source).or_insert(Arc::new(regex)).clone());
+                }
+                Err(error @ regex::Error::CompiledTooBig(_)) => reason = error.to_string(),
+                Err(error) => return Err(MatcherError::Expression(pattern.to_owned(), error.to_string())),
+            }
+        }
+        Err(MatcherError::Expression(pattern.to_owned(), reason))
+    }
+
+    fn charge(&mut self, bytes: usize) -> Result<(), MatcherError> {
+        if bytes > self.limit - self.charged {
+            return Err(MatcherError::TooMuch(format!("{} MiB of compiled regular expressions", self.limit >> 20)));
+        }
+        self.charged += bytes;
+        Ok(())
+    }
+}
+
+/// An upper bound on the character classes that compiling the pattern case-folds.
+fn folded_classes(pattern: &str) -> usize {
+    let sets_flag = |group: &str| group.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'i');
+    if !pattern.split("(?").skip(1).any(sets_flag) {
+        return 0;
+    }
+    ["[", "\\p", "\\P", "&&", "--", "~~"].iter().map(|start| pattern.matches(start).count()).sum()
+}
+
+/// Conditions that hold together.
+#[derive(Debug, Default)]
+pub struct Matchers(Vec<(Matcher, Option<Arc<Regex>>)>);
+
+impl Matchers {
+    /// Validates and compiles the only matchers of a query.
+    ///
+    /// # Errors
+    /// If a regex is invalid or a limit is exceeded.
     pub fn new(matchers: &[Matcher]) -> Result<Self, MatcherError> {
+        Self::within(matchers, &mut Regexes::default())
+    }
+
+    /// Validates and compiles matchers that share a regex budget with the rest of their query.
+    ///
+    /// # Errors
+    /// As [`Matchers::new`].
+    pub fn within(matchers: &[Matcher], regexes: &mut Regexes) -> Result<Self, MatcherError> {
         if matchers.len() > MATCHERS_MAX {
             return Err(MatcherError::TooMuch(format!("{MATCHERS_MAX} conditions")));
         }
-        matchers.iter().map(|matcher| Ok((matcher.clone(), expression(matcher)?))).collect::<Result<_, _>>().map(Self)
+        let compile = |matcher: &Matcher| {
+            if matcher.value.len() > VALUE_BYTES_MAX {
+                return Err(MatcherError::TooMuch(format!("{VALUE_BYTES_MAX} bytes in a value")));
+            }
+            let regex = matcher.operator.is_regex().then(|| regexes.anchored(&matcher.value)).transpose()?;
+            Ok((matcher.clone(), regex))
+        };
+        matchers.iter().map(compile).collect::<Result<_, _>>().map(Self)
     }
 
     /// Whether labels meet them, whose values are found by name.
     pub fn hold<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> bool {
-        self.0.iter().all(|(matcher, expression)| {
+        self.0.iter().all(|(matcher, regex)| {
             let value = value(&matcher.label).unwrap_or_default();
-            let is =
-                expression.as_ref().map_or_else(|| matcher.value == value, |expression| expression.is_match(value));
+            let is = regex.as_ref().map_or_else(|| matcher.value == value, |regex| regex.is_match(value.as_bytes()));
             is == matches!(matcher.operator, Operator::Is | Operator::Matches)
         })
     }
-}
-
-fn expression(matcher: &Matcher) -> Result<Option<Regex>, MatcherError> {
-    if matcher.value.len() > VALUE_BYTES_MAX {
-        return Err(MatcherError::TooMuch(format!("{VALUE_BYTES_MAX} bytes in a value")));
-    }
-    if matches!(matcher.operator, Operator::Is | Operator::IsNot) {
-        return Ok(None);
-    }
-    let built = RegexBuilder::new(&format!("^(?s:{})$", matcher.value)).size_limit(EXPRESSION_BYTES_MAX).build();
-    built.map(Some).map_err(|error| MatcherError::Expression(matcher.value.clone(), error.to_string()))
 }
 
 #[cfg(test)]
@@ -124,5 +223,18 @@ mod tests {
         check(&[matcher("a", Operator::Matches, "(x{1000}){1000}")], "size limit");
         check(&[matcher("a", Operator::Is, &"x".repeat(5000))], "4096 bytes");
         check(&vec![matcher("a", Operator::Is, ""); 65], "64 conditions");
+    }
+
+    #[test]
+    fn the_regexes_of_a_query_share_one_budget() {
+        let accepted = |pattern: &dyn Fn(usize) -> String| {
+            let mut regexes = Regexes::with_limit(2 << 20);
+            (0..100).take_while(|number| regexes.anchored(&pattern(*number)).is_ok()).count()
+        };
+        assert_eq!(accepted(&|_| "web-.*".to_owned()), 100, "a repeated pattern is compiled once");
+        assert_eq!(accepted(&|number| format!("web-{number}.*")), 32);
+        assert_eq!(accepted(&|number| format!(r"\w{{10}}{number}")), 1);
+        assert_eq!(accepted(&|_| "(a)".repeat(40)), 0, "capture groups are charged");
+        assert_eq!(accepted(&|_| format!("(?si){}", r"[\s\S]{0}".repeat(40))), 0, "case folding is charged");
     }
 }

@@ -1,17 +1,21 @@
 //! What nodes keep of their past, of all nodes at once: `/mesh/...`. Main type: [`Records`], which the node provides; this side judges the
 //! user, asks every node, and merges.
 //!
-//! These paths are no resources and collide with none. Who asks needs no right to a path, but the right to read the same thing of a live pod:
-//! see `readers`.
+//! These paths are not resources. A caller needs no permission for the path, but the permission to read the live equivalent: see
+//! `routes` and `readers`. `limits` bounds what one tenant's queries can use.
 
+mod encode;
 mod events;
 mod gather;
+mod limits;
 mod logs;
 mod loki;
 mod objects;
 mod prometheus;
 mod readers;
+mod routes;
 mod rules;
+mod samples;
 mod times;
 
 use std::{
@@ -25,8 +29,14 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use http::{Method, Response, header};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
+use promql::Budget;
 use serde::{Deserialize, Serialize};
 
+pub use self::routes::paths;
+use self::{
+    limits::{EVALUATION_TIMEOUT, Limits, Tenant},
+    routes::Endpoint,
+};
 use crate::{
     authn,
     http::{
@@ -34,12 +44,15 @@ use crate::{
         query::Query,
     },
     pipeline::User,
-    serve::{Head, Session, compress},
+    serve::{Head, Session, compress, dismiss, plain},
     state::ServerState,
     status::ApiError,
     streams::events::Socket,
     trust::Lease,
 };
+
+/// Total length of the parameters of one request, from its URL and its form.
+const PARAMETER_BYTES_MAX: usize = 128 << 10;
 
 /// What a node is asked; variants are only added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,7 +109,8 @@ pub trait Records: Send + Sync + 'static {
 #[derive(Default)]
 pub struct Archive {
     records: OnceLock<Arc<dyn Records>>,
-    rules: rules::Known,
+    rules: rules::Cache,
+    limits: Limits,
 }
 
 impl std::fmt::Debug for Archive {
@@ -117,20 +131,36 @@ impl Archive {
     }
 }
 
-/// A request, by somebody who is known.
+/// An authorized request.
 struct Asked<'a> {
     shared: &'a Arc<ServerState>,
     user: Arc<User>,
+    tenant: Arc<Tenant>,
     query: Query,
     lease: Lease,
 }
 
-/// Whether this answers a path.
-pub(crate) fn serves(segments: &[String]) -> bool {
-    segments.first().is_some_and(|first| first == "mesh")
+impl Asked<'_> {
+    /// Runs part of a query off the serving threads: see [`Tenant::evaluate`].
+    async fn evaluate<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Budget) -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        self.tenant.evaluate(EVALUATION_TIMEOUT, work).await
+    }
+
+    /// A response whose body is charged to the tenant until it is sent.
+    fn respond(&self, code: u16, media: &'static str, body: Vec<u8>) -> Result<Response<ReplyBody>, ApiError> {
+        Ok(plain(code, media, ReplyBody::Full(self.tenant.buffer(body)?)))
+    }
 }
 
-/// Answers a request for a path that [`serves`] takes.
+/// Whether a path is one of the monitoring routes.
+pub(crate) fn serves(segments: &[String]) -> bool {
+    routes::find(segments).is_some()
+}
+
+/// Handles a request for a path that [`serves`] accepts.
 pub(crate) async fn answer(
     shared: &Arc<ServerState>,
     session: &Session,
@@ -138,47 +168,67 @@ pub(crate) async fn answer(
     (body, upgrade): (Incoming, Option<OnUpgrade>),
     lease: Lease,
 ) -> Result<Response<ReplyBody>, ApiError> {
-    let nobody = User::default();
-    let user = authn::user(shared, session, head, &Attributes::path(&nobody, "get", &head.path)).await?;
-    let query = match head.method {
-        Method::GET | Method::HEAD => head.query.clone(),
-        Method::POST => form(shared, head, body).await?,
-        _ => return Err(ApiError::method_not_allowed()),
+    let (endpoint, rest) = routes::find(&head.segments).ok_or_else(ApiError::no_such_path)?;
+    let user = match authorize(shared, session, head, endpoint).await {
+        Ok(user) => user,
+        Err(error) => {
+            dismiss(body);
+            return Err(error);
+        }
     };
-    let segments: Vec<&str> = head.segments.iter().map(String::as_str).collect();
-    let asked = Asked { shared, user, query, lease };
-    if let ["mesh", "v1", "logs"] = segments.as_slice() {
-        // It lasts as long as the client wants, and takes a place among streams.
-        return logs::answer(asked).await;
-    }
-    if let ["mesh", "loki", "api", "v1", "tail"] = segments.as_slice() {
-        let socket = Socket::agree(shared, head, upgrade)?;
-        return Ok(socket.send(loki::tail::messages(asked).await?));
-    }
-    if asked.query.flag("follow") && segments.as_slice() == ["mesh", "v1", "events"] {
-        return events::answer(asked).await;
-    }
-    let user = asked.user.clone();
-    let request = Attributes::path(&user, "get", &head.path);
-    let _place = shared.flow.place(&request, true, shared.config.request_timeout()).await?;
-    match segments.as_slice() {
-        ["mesh", "v1", "events"] => events::answer(asked).await,
-        ["mesh", "v1", "state-metrics"] => objects::answer(asked).await.map(|response| compress::maybe(head, response)),
-        ["mesh", "loki", "api", "v1", rest @ ..] => loki::answer(asked, rest).await,
-        ["mesh", "prometheus", "api", "v1", rest @ ..] => prometheus::answer(asked, rest).await,
-        _ => Err(ApiError::no_such_path()),
-    }
+    let (tenant, timeout) = (shared.archive.limits.tenant(&user.name), shared.config.request_timeout());
+    let serving = async move {
+        // In this order, so that the requests that wait behind their own tenant hold no seat of a priority level.
+        let _admitted = tenant.admit().await?;
+        let _seat = shared.flow.place(&Attributes::path(&user, "get", &head.path), true, timeout).await?;
+        let query = parameters(shared, head, body).await?;
+        let asked = Asked { shared, user, tenant, query, lease };
+        let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
+        match endpoint {
+            Endpoint::Logs => logs::answer(asked).await,
+            Endpoint::Events => events::answer(asked).await,
+            Endpoint::StateMetrics => objects::answer(asked).await.map(|response| compress::maybe(head, response)),
+            Endpoint::LokiTail => {
+                let socket = Socket::agree(shared, head, upgrade)?;
+                Ok(socket.send(loki::tail::messages(asked).await?))
+            }
+            Endpoint::Loki => loki::answer(asked, &rest).await,
+            Endpoint::Prometheus => prometheus::answer(asked, &rest).await,
+        }
+    };
+    tokio::time::timeout(timeout, serving).await.map_err(|_| ApiError::timeout())?
 }
 
-/// Grafana posts long queries as a form.
-async fn form(shared: &ServerState, head: &Head, body: Incoming) -> Result<Query, ApiError> {
-    let media = head.text(header::CONTENT_TYPE).unwrap_or_default();
-    if !media.starts_with("application/x-www-form-urlencoded") {
-        return Err(ApiError::bad_request("a form is expected: application/x-www-form-urlencoded"));
+async fn authorize(
+    shared: &Arc<ServerState>,
+    session: &Session,
+    head: &Head,
+    endpoint: Endpoint,
+) -> Result<Arc<User>, ApiError> {
+    let nobody = User::default();
+    let user = authn::user(shared, session, head, &Attributes::path(&nobody, "get", &head.path)).await?;
+    readers::require_any(shared, &user, &endpoint.permissions()).await?;
+    Ok(user)
+}
+
+/// The request's parameters. Grafana posts long queries as a form.
+async fn parameters(shared: &ServerState, head: &Head, body: Incoming) -> Result<Query, ApiError> {
+    let form = match head.method {
+        Method::GET | Method::HEAD => Query::default(),
+        Method::POST => {
+            let media = head.text(header::CONTENT_TYPE).unwrap_or_default();
+            if !media.starts_with("application/x-www-form-urlencoded") {
+                return Err(ApiError::bad_request("a form is expected: application/x-www-form-urlencoded"));
+            }
+            Query::parse(&String::from_utf8_lossy(&body::read(body, shared.config.body_timeout()).await?))
+        }
+        _ => return Err(ApiError::method_not_allowed()),
+    };
+    let pairs = || head.query.pairs().chain(form.pairs());
+    if pairs().map(|(name, value)| name.len() + value.len()).sum::<usize>() > PARAMETER_BYTES_MAX {
+        return Err(ApiError::bad_request(format!("the parameters are longer than {PARAMETER_BYTES_MAX} bytes")));
     }
-    let form = Query::parse(&String::from_utf8_lossy(&body::read(body, shared.config.body_timeout()).await?));
-    let pairs = head.query.pairs().chain(form.pairs()).map(|(name, value)| (name.to_owned(), value.to_owned()));
-    Ok(Query::from_pairs(pairs.collect()))
+    Ok(Query::from_pairs(pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()))
 }
 
 #[cfg(test)]

@@ -194,7 +194,7 @@ async fn answered(
     let user = match authorized(shared, session, head, target, verb).await {
         Ok(user) => user,
         Err(error) => {
-            tokio::spawn(tokio::time::timeout(DISMISS_TIMEOUT, body::forget(body, DISMISSED_BYTES_MAX)));
+            dismiss(body);
             return Err(error);
         }
     };
@@ -215,6 +215,11 @@ async fn answered(
     }
 }
 
+/// Discards the body of a denied request in the background, so that the client can read the response.
+pub(crate) fn dismiss(body: Incoming) {
+    tokio::spawn(tokio::time::timeout(DISMISS_TIMEOUT, body::forget(body, DISMISSED_BYTES_MAX)));
+}
+
 /// Who asks, if he may do what he asks for.
 async fn authorized(
     shared: &Arc<ServerState>,
@@ -231,7 +236,13 @@ async fn authorized(
         return Ok(user);
     };
     let user = authn::user(shared, session, head, &authz::attributes(&nobody, verb, target, &head.query)).await?;
-    let verb = verb.filter(|verb| target.serves(*verb)).ok_or_else(ApiError::method_not_allowed)?;
+    let Some(verb) = verb.filter(|verb| target.serves(*verb)) else {
+        // A 405 would tell an anonymous caller which resources exist.
+        if user.name == ANONYMOUS {
+            authz::request(shared, &authz::attributes(&user, verb, target, &head.query)).await?;
+        }
+        return Err(ApiError::method_not_allowed());
+    };
     authz::target(shared, &user, verb, target, &head.query).await?;
     Ok(user)
 }

@@ -133,8 +133,11 @@ impl Block {
         let ticks: Vec<usize> = (0..self.ticks.len()).filter(|at| choice.takes_time(self.ticks[*at])).collect();
         let mut chosen = Self { ticks: ticks.iter().map(|at| self.ticks[*at]).collect(), runs: Vec::new() };
         for run in self.runs.iter().filter(|run| choice.takes(&run.labels)) {
-            let end = run.end();
-            let first = ticks.partition_point(|at| *at < run.first);
+            let (end, earliest) = (run.end(), choice.earliest(&run.labels));
+            if self.ticks[..end].last().is_some_and(|last| *last < earliest) {
+                continue;
+            }
+            let first = ticks.partition_point(|at| *at < run.first || self.ticks[*at] < earliest);
             let values: Vec<f64> =
                 ticks[first..].iter().take_while(|at| **at < end).map(|at| run.values[at - run.first]).collect();
             let values = if choice.question.only_labels { Vec::new() } else { values };

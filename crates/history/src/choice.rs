@@ -1,11 +1,14 @@
 //! Which figures are asked for. Main types: [`Question`], which goes between nodes as JSON, and [`Choice`], which is ready to be used.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use api::matcher::{Matcher, MatcherError, Matchers};
+use api::matcher::{Matcher, MatcherError, Matchers, Regexes};
 use serde::{Deserialize, Serialize};
 
 use crate::Labels;
+
+/// Distinct selectors in one query. Every stored series is tested against each of them.
+const SELECTORS_MAX: usize = 1000;
 
 /// What is wanted. Times are milliseconds of Unix time. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +30,9 @@ pub struct Question {
     pub namespaces: Option<BTreeSet<String>>,
     /// Not what is about no namespace: the machine's own.
     pub without_nodes: bool,
+    /// When namespaces were created. Earlier samples belong to a deleted namespace of the same name and are left out.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub created: BTreeMap<String, i64>,
 }
 
 /// A question, made ready.
@@ -40,9 +46,14 @@ impl Choice {
     /// Checks and compiles it.
     ///
     /// # Errors
-    /// Where an expression is none.
+    /// If a regex is invalid or a limit is exceeded.
     pub fn new(question: &Question) -> Result<Self, MatcherError> {
-        let any_of = question.any_of.iter().map(|matchers| Matchers::new(matchers)).collect::<Result<_, _>>()?;
+        if question.any_of.len() > SELECTORS_MAX {
+            return Err(MatcherError::TooMuch(format!("{SELECTORS_MAX} selectors")));
+        }
+        let mut regexes = Regexes::default();
+        let any_of = question.any_of.iter().map(|matchers| Matchers::within(matchers, &mut regexes));
+        let any_of = any_of.collect::<Result<_, _>>()?;
         Ok(Self { any_of, question: question.clone() })
     }
 
@@ -59,6 +70,12 @@ impl Choice {
             namespace => self.question.namespaces.as_ref().is_none_or(|all| all.contains(namespace)),
         };
         may && self.any_of.iter().any(|matchers| matchers.hold(&value))
+    }
+
+    /// The earliest time from which samples of this series may be returned.
+    pub(crate) fn earliest(&self, labels: &Labels) -> i64 {
+        let namespace = labels.iter().find(|(name, _)| name == "namespace");
+        namespace.and_then(|(_, namespace)| self.question.created.get(namespace)).copied().unwrap_or(i64::MIN)
     }
 
     /// Whether a time is.

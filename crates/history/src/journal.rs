@@ -171,7 +171,8 @@ pub(crate) fn read(path: &Path, ticks: &[i64], choice: &Choice) -> Vec<Run> {
 
 /// As [`read`], of these bytes; what is damaged ends it.
 pub(crate) fn runs(mut bytes: &[u8], ticks: &[i64], choice: &Choice) -> Vec<Run> {
-    let mut fold = Fold { ticks, choice, at: 0, count: 0, runs: Vec::new(), open: HashMap::new() };
+    let mut fold =
+        Fold { ticks, choice, at: 0, count: 0, runs: Vec::new(), is_visible: Vec::new(), open: HashMap::new() };
     while let Some((at, anew, changes)) = take_frame(&mut bytes) {
         // A clock that was put back does not undo what was told.
         fold.at = fold.at.max(ticks.partition_point(|tick| *tick < at));
@@ -183,8 +184,8 @@ pub(crate) fn runs(mut bytes: &[u8], ticks: &[i64], choice: &Choice) -> Vec<Run>
         }
     }
     fold.end_all(ticks.len());
-    fold.runs.retain(|run| choice.question.only_labels || !run.values.is_empty());
-    fold.runs
+    let visible = fold.runs.into_iter().zip(fold.is_visible).filter(|(_, is_visible)| *is_visible);
+    visible.map(|(run, _)| run).filter(|run| choice.question.only_labels || !run.values.is_empty()).collect()
 }
 
 /// Makes runs of what was told.
@@ -196,6 +197,8 @@ struct Fold<'a> {
     /// Values so far.
     count: usize,
     runs: Vec<Run>,
+    /// For each run, whether it covers a tick that may be returned.
+    is_visible: Vec<bool>,
     /// By subject, runs that go on, and their value now.
     open: HashMap<String, Vec<(usize, f64)>>,
 }
@@ -233,13 +236,17 @@ impl Fold<'_> {
         let known = before.iter().map(|(run, _)| *run).find(|run| is_same(&self.runs[*run]));
         known.unwrap_or_else(|| {
             let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-            self.runs.push(Run { labels, first: self.at, values: Vec::new() });
+            let earliest = self.choice.earliest(&labels);
+            let first = self.at.max(self.ticks.partition_point(|tick| *tick < earliest));
+            self.runs.push(Run { labels, first, values: Vec::new() });
+            self.is_visible.push(false);
             self.runs.len() - 1
         })
     }
 
     /// A run had this value since it was told, up to a moment.
     fn fill(&mut self, run: usize, value: f64, end: usize) {
+        self.is_visible[run] |= end.min(self.ticks.len()) > self.runs[run].first;
         let run = &mut self.runs[run];
         let more = end.min(self.ticks.len()).saturating_sub(run.first + run.values.len());
         if !self.choice.question.only_labels && self.count <= VALUES_MAX {

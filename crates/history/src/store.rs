@@ -289,4 +289,32 @@ mod tests {
         fill(&mut store, 30..130);
         assert_eq!(values(&store), numbers(0..130));
     }
+
+    #[test]
+    fn samples_from_before_a_namespace_was_created_are_left_out() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let mut store = Store::open(folder.path().to_owned()).expect("opens");
+        let mut journal = Journal::new(folder.path().to_owned());
+        for minute in 0..90 {
+            // `old` ends before the namespace is re-created in minute 30; `both` has the same labels before and after.
+            let pods: &[&str] = if minute < 20 { &["both", "old"] } else { &["both"] };
+            let labels =
+                |name: &'static str, pod: &'static str| vec![("__name__", name), ("namespace", "a"), ("pod", pod)];
+            let owned = |pod| labels("state", pod).into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let figures = pods.iter().map(|pod| (owned(*pod).collect(), 1.0)).collect();
+            journal.append(minute * 60_000, false, &[Told { subject: "x".into(), figures }]).expect("writes");
+            let samples: Vec<Figure<'_>> = pods.iter().map(|pod| (labels("usage", pod), 1.0)).collect();
+            store.append(minute * 60_000, &samples).expect("writes");
+        }
+        for (only_labels, samples) in [(false, 2 * 60), (true, 0)] {
+            let created = [("a".to_owned(), 30 * 60_000)].into();
+            let question =
+                Question { any_of: vec![Vec::new()], to: 2 * HOUR, only_labels, created, ..Question::default() };
+            let choice = Choice::new(&question).expect("a choice");
+            let blocks = store.find(&choice).into_iter().filter_map(|part| part.read(&choice));
+            let runs: Vec<_> = blocks.flat_map(|block| block.runs).collect();
+            assert_eq!(runs.iter().map(|run| run.labels[2].1.as_str()).collect::<Vec<_>>(), ["both"; 4]);
+            assert_eq!(runs.iter().map(|run| run.values.len()).sum::<usize>(), samples);
+        }
+    }
 }

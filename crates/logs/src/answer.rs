@@ -135,6 +135,12 @@ impl Answer {
 }
 
 impl Answer {
+    /// The total length of its lines.
+    #[must_use]
+    pub fn text_bytes(&self) -> usize {
+        self.lines.iter().map(|line| line.time.len() + line.text.len()).sum()
+    }
+
     /// Leaves as many lines as were asked for.
     pub fn limit(&mut self, limit: usize, newest: bool) {
         self.more |= cut(&mut self.lines, limit, usize::MAX, newest);
@@ -151,7 +157,9 @@ pub(crate) fn cut(lines: &mut Vec<Line>, limit: usize, bytes: usize, newest: boo
     let (mut count, mut size) = (0, 0);
     while let Some(line) = lines.get(count) {
         let is_full = count >= limit || size >= bytes;
-        if is_full && (newest || count == 0 || line.time != lines[count - 1].time) {
+        // Users choose the timestamps of events, so one instant can hold any number of them.
+        let is_overfull = size >= bytes.saturating_add(bytes / 2);
+        if is_overfull || is_full && (newest || count == 0 || line.time != lines[count - 1].time) {
             break;
         }
         size += line.text.len();

@@ -123,9 +123,17 @@ impl<'a> Tally<'a> {
         *changes.entry(end).or_default() -= worth;
     }
 
+    fn check_size(&self) -> Result<(), QuestionError> {
+        let numbers = self.series.len().saturating_mul(self.count.steps);
+        if numbers > NUMBERS_MAX { Err(QuestionError::TooMuch) } else { Ok(()) }
+    }
+
     /// The numbers, by the sources whose places were given.
-    #[must_use]
-    pub fn counts(self, sources: &[Source], late: bool) -> Counts {
+    ///
+    /// # Errors
+    /// If there could be more than [`NUMBERS_MAX`] of them.
+    pub fn counts(self, sources: &[Source], late: bool) -> Result<Counts, QuestionError> {
+        self.check_size()?;
         let steps = self.count.steps;
         let one = |((source, is_error, level), changes): ((usize, bool, &str), BTreeMap<usize, i64>)| {
             let (mut values, mut now) = (Vec::new(), 0_i64);
@@ -138,11 +146,11 @@ impl<'a> Tally<'a> {
             }
             Counted { source: sources[source].clone(), is_error, level: level.to_owned(), values }
         };
-        Counts { series: self.series.into_iter().map(one).collect(), late }
+        Ok(Counts { series: self.series.into_iter().map(one).collect(), late })
     }
 }
 
-/// Counts lines in `root`; `is_late` tells, between two files, whether the time is over.
+/// Counts lines in `root`; `is_late` is polled meanwhile, and counting stops with a partial result once it is true.
 ///
 /// # Errors
 /// What is wrong with the question, or that there would be too many numbers.
@@ -153,23 +161,22 @@ pub fn count(root: &Path, node: &str, count: &Count, is_late: impl Fn() -> bool)
     let (from, to) = question.span();
     let (found, span) = (sources(root, node, &sieve), Span::of(&question));
     let (mut tally, mut late) = (Tally::new(count), false);
-    for (source, (_, logs)) in found.iter().enumerate() {
+    for (index, (source, logs)) in found.iter().enumerate() {
+        let span = span.of_source(source, &sieve);
         for log in logs.iter().filter(|log| log.overlaps(from, to)) {
-            late |= is_late();
-            if let (false, Ok(bytes)) = (late, log.read()) {
-                each_line(&bytes, &span, &sieve, |time, is_error, text| tally.add(source, is_error, time, text));
-            }
+            let add = |time: &[u8], is_error: bool, text: &[u8]| tally.add(index, is_error, time, text);
+            late = late || is_late() || !each_line(&log.read().unwrap_or_default(), &span, &sieve, &is_late, add);
+            tally.check_size()?;
         }
     }
-    if tally.series.len().saturating_mul(count.steps) > NUMBERS_MAX {
-        return Err(QuestionError::TooMuch);
-    }
-    Ok(tally.counts(&found.into_iter().map(|(source, _)| source).collect::<Vec<_>>(), late))
+    tally.counts(&found.into_iter().map(|(source, _)| source).collect::<Vec<_>>(), late)
 }
 
 /// Counts lines that were found already.
-#[must_use]
-pub fn of(answer: &Answer, count: &Count) -> Counts {
+///
+/// # Errors
+/// If there would be too many numbers.
+pub fn of(answer: &Answer, count: &Count) -> Result<Counts, QuestionError> {
     let mut tally = Tally::new(count);
     answer
         .lines
@@ -193,7 +200,7 @@ mod tests {
             let time = Timestamp::from_second(*second).expect("a time").to_string();
             tally.add(0, false, time.as_bytes(), b"abc");
         }
-        let counts = tally.counts(&[Source::default()], false);
+        let counts = tally.counts(&[Source::default()], false).expect("few numbers");
         assert_eq!(counts.series.first().map_or(&[][..], |one| &one.values), expect, "{range} {seconds:?}");
     }
 
@@ -212,5 +219,14 @@ mod tests {
         let counts: Counts = serde_json::from_str(SAMPLE).expect("counts");
         assert_eq!(serde_json::to_string(&counts).expect("JSON"), SAMPLE);
         assert_eq!(counts.clone().parts(9), [counts]);
+    }
+
+    #[test]
+    fn sources_times_steps_is_limited_before_the_numbers_are_made() {
+        let line = |source| crate::Line { time: "1970-01-01T00:00:00Z".into(), source, ..crate::Line::default() };
+        let answer =
+            Answer { sources: vec![Source::default(); 200], lines: (0..200).map(line).collect(), ..Answer::default() };
+        let count = Count { step: 1, steps: 11_000, range: SECOND, ..Count::default() };
+        assert_eq!(of(&answer, &count), Err(QuestionError::TooMuch));
     }
 }

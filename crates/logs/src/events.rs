@@ -7,7 +7,7 @@
 mod journal;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     fs,
     path::Path,
 };
@@ -35,6 +35,9 @@ const FOLDER: &str = "events";
 
 /// The file that grows.
 const OPEN: &str = "new.log";
+
+/// Distinct label sets that a search for sources returns. Almost every event has its own.
+const SOURCES_MAX: usize = 10_000;
 
 /// Labels whose values are somewhere in an event's text.
 const LABELS: [&str; 5] = ["namespace", "kind", "name", "type", "reason"];
@@ -80,9 +83,14 @@ fn text(mut event: Value) -> String {
 #[must_use]
 pub fn line(event: Value, sieve: &Sieve) -> Option<(Source, Line)> {
     let (source, time) = (source(&event), seen(&event)?);
-    let text = text(event);
-    let is_meant = sieve.takes(&source) && sieve.takes_text(text.as_bytes());
-    is_meant.then(|| (source, Line { time: time_text(time), text, ..Line::default() }))
+    let text = is_selected(&event, &source, sieve).then(|| text(event))?;
+    sieve.takes_text(text.as_bytes()).then(|| (source, Line { time: time_text(time), text, ..Line::default() }))
+}
+
+/// Whether an event's labels match, and the event belongs to the current namespace of its name.
+fn is_selected(event: &Value, source: &Source, sieve: &Sieve) -> bool {
+    let revision = || meta::text(event, "resourceVersion").parse::<u64>().unwrap_or(0);
+    sieve.takes(source) && sieve.created(&source.namespace).is_none_or(|created| revision() >= created.revision)
 }
 
 /// Those of some events that a question means.
@@ -100,7 +108,7 @@ pub fn choose(events: impl Iterator<Item = Value>, question: &Question) -> Resul
     Ok(found.answer(false))
 }
 
-/// Searches what is kept in `root`; `is_late` tells, between two files, whether the time is over.
+/// Searches what is kept in `root`; `is_late` is polled during the search, which stops with a partial result once it is true.
 ///
 /// # Errors
 /// What is wrong with the question. A file that cannot be read is left out: it may have gone meanwhile.
@@ -109,21 +117,16 @@ pub fn search(root: &Path, question: &Question, is_late: impl Fn() -> bool) -> R
     let mut found = Found::new(question, &sieve);
     // In this order: what is put aside meanwhile is found twice, not never.
     let open = fs::read(root.join(FOLDER).join(OPEN)).unwrap_or_default();
-    found.search(&open);
+    let mut late = !found.search(&open, &is_late);
     let mut logs = kept(root);
     let (since, until) = question.span();
     logs.retain(|log| log.overlaps(since, until));
     logs.sort_by_key(|log| if question.newest { log.span.1.saturating_neg() } else { log.span.0 });
-    let mut late = false;
     for log in logs {
         if found.catch.is_past(&log) {
             continue;
         }
-        late = is_late();
-        if late {
-            break;
-        }
-        found.search(&log.read().unwrap_or_default());
+        late = late || is_late() || !found.search(&log.read().unwrap_or_default(), &is_late);
     }
     Ok(found.answer(late))
 }
@@ -135,9 +138,10 @@ fn kept(root: &Path) -> Vec<Log> {
 /// What was found so far.
 struct Found<'a> {
     sieve: &'a Sieve,
-    catch: Catch<'a>,
-    sources: Vec<Source>,
-    places: HashMap<Source, usize>,
+    catch: Catch,
+    /// Filled only if `only_sources` is set.
+    sources: BTreeSet<Source>,
+    has_more_sources: bool,
     /// Text that an event must have somewhere to be meant: most need not be read.
     needles: Vec<Finder<'static>>,
     only_sources: bool,
@@ -149,45 +153,59 @@ impl<'a> Found<'a> {
         // As JSON has it, without the quotes.
         let needle = |one: &Matcher| Finder::new(Value::from(&*one.value).to_string().trim_matches('"')).into_owned();
         let needles = question.matchers.iter().filter(is_needle).map(needle).collect();
-        let (sources, places) = (Vec::new(), HashMap::new());
-        let catch = Catch::new(question, sieve);
-        Self { sieve, catch, sources, places, needles, only_sources: question.only_sources }
+        let (catch, sources) = (Catch::new(question), BTreeSet::new());
+        Self { sieve, catch, sources, has_more_sources: false, needles, only_sources: question.only_sources }
     }
 
-    fn search(&mut self, bytes: &[u8]) {
+    /// Returns false if `is_late` stopped it before the end.
+    fn search(&mut self, bytes: &[u8], is_late: &dyn Fn() -> bool) -> bool {
         for entry in bytes.split(|byte| *byte == b'\n').filter_map(Entry::parse) {
             if self.needles.iter().any(|needle| needle.find(entry.content).is_none()) {
                 continue;
+            }
+            if is_late() {
+                return false;
             }
             let (Ok(event), Ok(time)) = (serde_json::from_slice(entry.content), std::str::from_utf8(entry.time)) else {
                 continue;
             };
             let source = source(&event);
-            if self.sieve.takes(&source) && self.sieve.takes_text(entry.content) {
+            if is_selected(&event, &source, self.sieve) && self.sieve.takes_text(entry.content) {
                 self.push(source, time, &String::from_utf8_lossy(entry.content));
             }
         }
+        true
     }
 
     fn push(&mut self, source: Source, time: &str, text: &str) {
         if !self.catch.is_within(time) {
             return;
         }
-        let next = self.sources.len();
-        let place = *self.places.entry(source).or_insert_with_key(|source| {
-            self.sources.push(source.clone());
-            next
-        });
         if !self.only_sources {
-            self.catch.push(place, time.as_bytes(), false, text.as_bytes());
+            // Most lines are dropped again, so their sources are not kept: `answer` derives those of the rest.
+            self.catch.push(0, time.as_bytes(), false, text.as_bytes());
+        } else if self.sources.len() < SOURCES_MAX {
+            self.sources.insert(source);
+        } else {
+            self.has_more_sources |= !self.sources.contains(&source);
         }
     }
 
     fn answer(self, late: bool) -> Answer {
-        match self.only_sources {
-            true => Answer { sources: self.sources, late, ..Answer::default() },
-            false => self.catch.answer(self.sources, late),
+        if self.only_sources {
+            let sources = self.sources.into_iter().collect();
+            return Answer { sources, more: self.has_more_sources, late, ..Answer::default() };
         }
+        let Answer { mut lines, more, .. } = self.catch.answer(vec![Source::default()], late);
+        let (mut sources, mut indexes) = (Vec::new(), HashMap::new());
+        for line in &mut lines {
+            let event: Value = serde_json::from_str(&line.text).unwrap_or_default();
+            line.source = *indexes.entry(source(&event)).or_insert_with_key(|source| {
+                sources.push(source.clone());
+                sources.len() - 1
+            });
+        }
+        Answer { sources, lines, more, late, bytes: 0 }
     }
 }
 
@@ -302,5 +320,28 @@ mod tests {
         assert!(!are_meant(&[matcher("namespace", "a")]) && !are_meant(&[matcher("job", "x")]));
         let any = |value: &str| [Matcher { operator: Operator::Matches, ..matcher("job", value) }];
         assert!(are_meant(&any(".+")) && !are_meant(&any(".*")));
+    }
+
+    #[test]
+    fn events_of_a_deleted_namespace_of_the_same_name_are_left_out() {
+        let root = tempfile::tempdir().expect("a directory");
+        let mut journal = Journal::open(root.path().to_owned()).expect("opens");
+        // The old tenant dated its event into the future.
+        journal.append(vec![event("old", 59, 7), event("new", 1, 9)]).expect("writes");
+        let created = [("shop".to_owned(), crate::Creation { time: Timestamp::UNIX_EPOCH, revision: 8 })].into();
+        let question = Question { created, ..Question::default() };
+        assert_eq!(found(root.path(), &[], question.clone()), "new-1");
+        let sources = search(root.path(), &Question { only_sources: true, ..question }, || false).expect("an answer");
+        assert_eq!(sources.sources.iter().map(|source| source.label("name")).collect::<Vec<_>>(), [Some("new")]);
+    }
+
+    #[test]
+    fn each_line_keeps_its_source_and_sources_are_limited() {
+        let events = || (0..=SOURCES_MAX).map(|number| event(&number.to_string(), 1, 1));
+        let answer = choose(events().take(3), &Question { limit: 3, ..Question::default() }).expect("an answer");
+        let names: Vec<_> = answer.lines.iter().filter_map(|line| answer.sources[line.source].label("name")).collect();
+        assert_eq!(names, ["0", "1", "2"]);
+        let answer = choose(events(), &Question { only_sources: true, ..Question::default() }).expect("an answer");
+        assert_eq!((answer.sources.len(), answer.more), (SOURCES_MAX, true));
     }
 }

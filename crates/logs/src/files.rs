@@ -98,7 +98,10 @@ pub(crate) fn sources(root: &Path, node: &str, sieve: &Sieve) -> Vec<(Source, Ve
         for container in containers {
             let source = Source { container, ..of_pod.clone() };
             if sieve.takes(&source) {
-                let logs = logs(&places, &source.container);
+                let mut logs = logs(&places, &source.container);
+                if let Some(created) = sieve.created(&source.namespace) {
+                    logs.retain(|log| i128::from(log.span.1) >= created.time.as_nanosecond());
+                }
                 found.push((source, logs));
             }
         }

@@ -22,6 +22,6 @@ pub use answer::{Answer, Line, Source};
 pub use api::matcher::{Matcher, Operator};
 pub use entry::Assembler;
 pub use files::{Written, written};
-pub use question::{Filter, Question, QuestionError};
+pub use question::{Creation, Filter, Question, QuestionError};
 pub use search::{LINES_MAX, search};
 pub use select::Sieve;

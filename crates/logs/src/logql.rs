@@ -12,6 +12,9 @@ use crate::{Filter, Matcher, Operator};
 
 pub use numbers::{Counted, is_of_numbers, name, numbers};
 
+/// Longest query.
+const QUERY_BYTES_MAX: usize = 16 << 10;
+
 /// Labels that only parsers make, which `drop` may name.
 const ERRORS: &str = "__error";
 
@@ -30,7 +33,7 @@ pub struct ParseError {
 /// # Errors
 /// Where it is none, or asks for more than lines.
 pub fn parse(query: &str) -> Result<(Vec<Matcher>, Vec<Filter>), ParseError> {
-    let mut rest = Rest { query, at: 0 };
+    let mut rest = Rest::new(query)?;
     let lines = rest.lines()?;
     if rest.is_over() { Ok(lines) } else { Err(rest.unknown_stage()) }
 }
@@ -41,6 +44,14 @@ struct Rest<'a> {
 }
 
 impl<'a> Rest<'a> {
+    fn new(query: &'a str) -> Result<Self, ParseError> {
+        let rest = Self { query, at: 0 };
+        if query.len() > QUERY_BYTES_MAX {
+            return Err(rest.error(&format!("the query is longer than {QUERY_BYTES_MAX} bytes")));
+        }
+        Ok(rest)
+    }
+
     /// A selector and the stages after it that are served.
     fn lines(&mut self) -> Result<(Vec<Matcher>, Vec<Filter>), ParseError> {
         self.skip_blanks();
@@ -275,6 +286,7 @@ mod tests {
             "parse error at col 15: the stage \"json\" is not supported: only the filters |=, !=, |~ and !~ are",
         );
         check("", "parse error at col 1: a selector such as {namespace=\"default\"} is expected");
+        check(&format!("{{}}{}", " ".repeat(16_383)), "parse error at col 1: the query is longer than 16384 bytes");
         check("{a", "parse error at col 3: expected =, !=, =~ or !~");
         check("{a=\"b", "parse error at col 5: text without its end, or of more than 4096 bytes");
         check("{a=\"\\q\"}", "parse error at col 5: an escape that is none of \\n, \\t, \\r, \\\" and \\\\");

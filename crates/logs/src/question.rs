@@ -1,6 +1,6 @@
 //! What is asked of logs. Main type: [`Question`]. It goes between members as JSON: fields may be added.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::matcher::{Matcher, MatcherError, Operator};
 use jiff::Timestamp;
@@ -13,6 +13,15 @@ pub struct Filter {
     pub operator: Operator,
     /// Text or an expression.
     pub pattern: String,
+}
+
+/// When a namespace was created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Creation {
+    /// Its `creationTimestamp`. Log lines are compared with this.
+    pub time: Timestamp,
+    /// The revision that created it. Events are compared with this, because users choose their timestamps.
+    pub revision: u64,
 }
 
 /// What is wanted.
@@ -39,6 +48,9 @@ pub struct Question {
     pub follow: bool,
     /// Only which containers there are.
     pub only_sources: bool,
+    /// When namespaces were created. Older records belong to a deleted namespace of the same name and are left out.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub created: BTreeMap<String, Creation>,
 }
 
 impl Question {

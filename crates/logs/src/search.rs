@@ -24,7 +24,10 @@ const TEXT_BYTES_MAX: usize = 8 << 20;
 /// Lines that are gathered beyond those wanted, before the surplus goes.
 const SURPLUS: usize = 4_096;
 
-/// Searches the logs in `root`; `is_late` tells, between two files, whether the time is over.
+/// Bytes of a log that are scanned between two checks of the deadline.
+const DEADLINE_CHECK_BYTES: usize = 4 << 10;
+
+/// Searches the logs in `root`. `is_late` is polled during the search, which stops with a partial result once it is true.
 ///
 /// # Errors
 /// What is wrong with the question. A file that cannot be read is left out: it may have gone meanwhile.
@@ -52,7 +55,7 @@ pub fn search(
         true => logs.sort_by_key(|(_, log)| Reverse(log.span.1)),
         false => logs.sort_by_key(|(_, log)| log.span.0),
     }
-    let mut catch = Catch::new(question, &sieve);
+    let mut catch = Catch::new(question);
     let mut late = false;
     for (source, log) in logs {
         if catch.is_past(&log) {
@@ -62,8 +65,12 @@ pub fn search(
         if late {
             break;
         }
-        if let Ok(bytes) = log.read() {
-            catch.search(source, &bytes);
+        let (span, bytes) = (catch.span.of_source(&sources[source], &sieve), log.read().unwrap_or_default());
+        late = !each_line(&bytes, &span, &sieve, &is_late, |time, is_error, text| {
+            catch.push(source, time, is_error, text)
+        });
+        if late {
+            break;
         }
     }
     Ok(catch.answer(sources, late))
@@ -84,15 +91,28 @@ impl Span {
             until: question.until.map_or_else(|| "~".to_owned(), time_text),
         }
     }
+
+    /// The part of this span in which the source's current namespace existed.
+    pub(crate) fn of_source(&self, source: &Source, sieve: &Sieve) -> Self {
+        let created = sieve.created(&source.namespace).map(|created| time_text(created.time));
+        Self { since: self.since.clone().max(created.unwrap_or_default()), until: self.until.clone() }
+    }
 }
 
 /// Gives the lines of a log that are meant to `take`: their time, whether they are errors', and their text.
-pub(crate) fn each_line(bytes: &[u8], span: &Span, sieve: &Sieve, mut take: impl FnMut(&[u8], bool, &[u8])) {
+/// Returns false if `is_late` stopped it before the end.
+pub(crate) fn each_line(
+    bytes: &[u8],
+    span: &Span,
+    sieve: &Sieve,
+    is_late: &dyn Fn() -> bool,
+    mut take: impl FnMut(&[u8], bool, &[u8]),
+) -> bool {
     let bytes = &bytes[start(bytes, span.since.as_bytes())..];
     let streams = [false, true].map(|is_error| sieve.takes_stream(is_error));
     // A line that came in parts need not have the text in any of them.
     let needle = sieve.needle().filter(|_| !has_parts(bytes));
-    let (mut assembler, mut at) = (Assembler::default(), 0);
+    let (mut assembler, mut at, mut checked) = (Assembler::default(), 0, 0);
     let mut take = |time: &[u8], is_error: bool, text: &[u8]| {
         let is_within = time >= span.since.as_bytes() && time < span.until.as_bytes();
         if is_within && streams[usize::from(is_error)] && sieve.takes_text(text) {
@@ -100,6 +120,12 @@ pub(crate) fn each_line(bytes: &[u8], span: &Span, sieve: &Sieve, mut take: impl
         }
     };
     while at < bytes.len() {
+        if at - checked >= DEADLINE_CHECK_BYTES {
+            if is_late() {
+                return false;
+            }
+            checked = at;
+        }
         if let Some(needle) = needle {
             let Some(found) = needle.find(&bytes[at..]) else { break };
             at = memrchr(b'\n', &bytes[..at + found]).map_or(0, |before| before + 1);
@@ -109,11 +135,11 @@ pub(crate) fn each_line(bytes: &[u8], span: &Span, sieve: &Sieve, mut take: impl
         at = end + 1;
     }
     assembler.finish(&mut take);
+    true
 }
 
 /// What was found so far.
-pub(crate) struct Catch<'a> {
-    sieve: &'a Sieve,
+pub(crate) struct Catch {
     span: Span,
     limit: usize,
     newest: bool,
@@ -124,10 +150,9 @@ pub(crate) struct Catch<'a> {
     bound: Option<String>,
 }
 
-impl<'a> Catch<'a> {
-    pub(crate) fn new(question: &Question, sieve: &'a Sieve) -> Self {
+impl Catch {
+    pub(crate) fn new(question: &Question) -> Self {
         Self {
-            sieve,
             span: Span::of(question),
             limit: question.limit.min(LINES_MAX),
             newest: question.newest,
@@ -143,11 +168,6 @@ impl<'a> Catch<'a> {
         let edge = if self.newest { log.span.1 } else { log.span.0 };
         let edge = Timestamp::from_nanosecond(i128::from(edge)).map(time_text).unwrap_or_default();
         self.bound.as_deref().is_some_and(|bound| is_past(self.newest, &edge, bound))
-    }
-
-    fn search(&mut self, source: usize, bytes: &[u8]) {
-        let (sieve, span) = (self.sieve, self.span.clone());
-        each_line(bytes, &span, sieve, |time, is_error, text| self.push(source, time, is_error, text));
     }
 
     /// Whether a line of this time is wanted.
@@ -216,7 +236,7 @@ fn start(bytes: &[u8], since: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Filter, Operator, keep, labels};
+    use crate::{Creation, Filter, Operator, count, keep, labels};
 
     fn second(at: u8) -> Timestamp {
         format!("2026-01-01T00:00:{at:02}Z").parse().expect("a time")
@@ -290,5 +310,32 @@ mod tests {
         let question = Question { filters, limit: 9, ..Question::default() };
         let answer = search(root.path(), "node", &question, || false).expect("an answer");
         assert_eq!(answer.lines.iter().map(|line| line.is_error).collect::<Vec<_>>(), [false, true]);
+    }
+
+    #[test]
+    fn lines_from_before_a_namespace_was_created_are_left_out() {
+        let created = [("n".to_owned(), Creation { time: second(5), revision: 0 })].into();
+        let question = Question { limit: 100, created, selector: "app=web".into(), ..Question::default() };
+        check(question.clone(), "b5 b6");
+        let root = world();
+        let sources = Question { only_sources: true, ..question.clone() };
+        let sources = search(root.path(), "node", &sources, || false).expect("an answer").sources;
+        assert_eq!(sources.iter().map(|source| source.pod.as_str()).collect::<Vec<_>>(), ["web-2"]);
+        let start = i64::try_from(second(30).as_nanosecond()).expect("fits");
+        let how =
+            count::Count { lines: question, start, step: 1, steps: 1, range: 60_000_000_000, ..Default::default() };
+        let counts = count::count(root.path(), "node", &how, || false).expect("counts");
+        assert_eq!(counts.series.iter().map(|one| &one.values[..]).collect::<Vec<_>>(), [[(0, 2)]]);
+    }
+
+    #[test]
+    fn the_deadline_is_checked_within_a_file() {
+        let root = tempfile::tempdir().expect("a directory");
+        let folder = root.path().join("pods/n_p_u/c");
+        fs::create_dir_all(&folder).expect("a directory");
+        fs::write(folder.join("0.log"), format!("{} stdout F x\n", time_text(second(1))).repeat(5000)).expect("writes");
+        let (question, polls) = (Question { limit: LINES_MAX, ..Question::default() }, std::cell::Cell::new(0));
+        let answer = search(root.path(), "node", &question, || polls.replace(polls.get() + 1) > 0).expect("an answer");
+        assert!(answer.late && (1..200).contains(&answer.lines.len()), "{} lines", answer.lines.len());
     }
 }

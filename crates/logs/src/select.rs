@@ -1,15 +1,18 @@
 //! What a question means: which containers, and which of their lines. Main type: [`Sieve`].
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use api::{
-    matcher::{EXPRESSION_BYTES_MAX, MATCHERS_MAX, Matcher, MatcherError, Matchers, Operator, VALUE_BYTES_MAX},
+    matcher::{MATCHERS_MAX, Matcher, MatcherError, Matchers, Operator, Regexes, VALUE_BYTES_MAX},
     selector::Labels,
 };
 use memchr::memmem;
 use regex::bytes;
 
-use crate::{Filter, Question, QuestionError, Source, level};
+use crate::{Creation, Filter, Question, QuestionError, Source, level};
 
 /// The label that lines have, not containers.
 const STREAM: &str = "stream";
@@ -17,10 +20,14 @@ const STREAM: &str = "stream";
 /// That of how serious they are.
 const LEVEL: &str = "detected_level";
 
+/// Regex budget of a query that follows logs. It is smaller than that of a search, because it is held for much longer.
+const FOLLOW_REGEXES_BYTES_MAX: usize = 2 << 20;
+
 /// A question, made ready.
 #[derive(Debug)]
 pub struct Sieve {
     namespaces: Option<BTreeSet<String>>,
+    created: BTreeMap<String, Creation>,
     selector: Labels,
     matchers: Matchers,
     of_streams: Matchers,
@@ -32,7 +39,7 @@ pub struct Sieve {
 #[derive(Debug)]
 enum Test {
     Text(bool, Box<memmem::Finder<'static>>),
-    Expression(bool, bytes::Regex),
+    Expression(bool, Arc<bytes::Regex>),
 }
 
 impl Sieve {
@@ -49,14 +56,28 @@ impl Sieve {
         let is_of_streams = |matcher: &Matcher| matcher.label == STREAM;
         let (of_streams, others): (Vec<_>, Vec<_>) = question.matchers.iter().cloned().partition(is_of_streams);
         let (of_levels, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|matcher| matcher.label == LEVEL);
+        let mut regexes =
+            if question.follow { Regexes::with_limit(FOLLOW_REGEXES_BYTES_MAX) } else { Regexes::default() };
         Ok(Self {
             namespaces: question.namespaces.clone(),
+            created: question.created.clone(),
             selector,
-            matchers: Matchers::new(&others)?,
-            of_streams: Matchers::new(&of_streams)?,
-            of_levels: if of_levels.is_empty() { None } else { Some(Matchers::new(&of_levels)?) },
-            filters: question.filters.iter().map(Test::new).collect::<Result<_, _>>()?,
+            matchers: Matchers::within(&others, &mut regexes)?,
+            of_streams: Matchers::within(&of_streams, &mut regexes)?,
+            of_levels: if of_levels.is_empty() { None } else { Some(Matchers::within(&of_levels, &mut regexes)?) },
+            filters: question.filters.iter().map(|filter| Test::new(filter, &mut regexes)).collect::<Result<_, _>>()?,
         })
+    }
+
+    /// When a namespace was created, if its older records must be left out.
+    pub(crate) fn created(&self, namespace: &str) -> Option<Creation> {
+        self.created.get(namespace).copied()
+    }
+
+    /// Whether [`Sieve::takes_text`] runs a regex, and so can take long.
+    #[must_use]
+    pub fn has_regex_filters(&self) -> bool {
+        self.filters.iter().any(|filter| matches!(filter, Test::Expression(..)))
     }
 
     /// Whether pods of a namespace may be meant at all.
@@ -101,7 +122,7 @@ impl Sieve {
 }
 
 impl Test {
-    fn new(filter: &Filter) -> Result<Self, QuestionError> {
+    fn new(filter: &Filter, regexes: &mut Regexes) -> Result<Self, QuestionError> {
         let Filter { operator, pattern } = filter;
         if pattern.len() > VALUE_BYTES_MAX {
             return Err(MatcherError::TooMuch(format!("{VALUE_BYTES_MAX} bytes in a filter")).into());
@@ -111,11 +132,7 @@ impl Test {
             Operator::Is | Operator::IsNot => {
                 Self::Text(wanted, Box::new(memmem::Finder::new(pattern.as_bytes()).into_owned()))
             }
-            Operator::Matches | Operator::MatchesNot => {
-                let built = bytes::RegexBuilder::new(pattern).size_limit(EXPRESSION_BYTES_MAX).build();
-                let built = built.map_err(|error| MatcherError::Expression(pattern.clone(), error.to_string()));
-                Self::Expression(wanted, built?)
-            }
+            Operator::Matches | Operator::MatchesNot => Self::Expression(wanted, regexes.unanchored(pattern)?),
         })
     }
 }
@@ -186,5 +203,8 @@ mod tests {
         check(Question { filters: filter("(x{1000}){1000}"), ..Question::default() }, "size limit");
         check(Question { filters: filter(&"x".repeat(5000)), ..Question::default() }, "4096 bytes");
         check(Question { filters: vec![filter("x")[0].clone(); 65], ..Question::default() }, "64 filters");
+        let large = |count: usize| (0..count).flat_map(|number| filter(&format!(r"\w{{10}}{number}"))).collect();
+        check(Question { filters: large(64), ..Question::default() }, "16 MiB of compiled");
+        check(Question { filters: large(2), follow: true, ..Question::default() }, "2 MiB of compiled");
     }
 }

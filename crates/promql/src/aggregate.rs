@@ -5,8 +5,12 @@ use std::collections::BTreeMap;
 use crate::{
     Grid, Labels, NAME, QueryError, Row,
     ast::{Aggregate, Grouping},
+    labels_bytes,
     run::Run,
 };
+
+/// Work of sorting or looking up one value, relative to reading it.
+pub(crate) const SORT_WORK: usize = 8;
 
 /// What is made of the values of a group, and of a number.
 type Fold = fn(&[f64], f64) -> f64;
@@ -72,9 +76,11 @@ pub(crate) fn run(run: &Run<'_>, one: &Aggregate, grid: Grid) -> Result<Vec<Row>
         Some(parameter) => run.scalar(parameter, grid)?,
         None => vec![0.0; grid.count],
     };
-    run.spend(rows.len().saturating_mul(grid.count))?;
+    let weight = if has_parameter(&one.name) { SORT_WORK } else { 1 };
+    run.budget.spend(rows.len() * grid.count * weight)?;
     let mut groups: BTreeMap<Labels, Vec<Row>> = BTreeMap::new();
     for row in rows {
+        run.budget.reserve(labels_bytes(&row.labels))?;
         groups.entry(kept(&row.labels, one.grouping.as_ref())).or_default().push(row);
     }
     if let Some((_, largest)) = CHOICES.iter().find(|(known, _)| *known == one.name) {

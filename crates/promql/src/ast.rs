@@ -22,11 +22,21 @@ pub(crate) enum Expr {
     Recorded(Box<Recorded>),
 }
 
-/// A selector of a recorded name, and its rules with the labels that these add.
+/// A selector of a recorded name, and the rules that record it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Recorded {
-    pub(crate) rules: Vec<(Expr, Labels)>,
+    pub(crate) rules: Vec<ExpandedRule>,
     pub(crate) selector: Selector,
+}
+
+/// A parsed recording rule.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ExpandedRule {
+    pub(crate) expr: Expr,
+    /// Labels that the rule sets on its results.
+    pub(crate) labels: Labels,
+    /// The namespace that the rule is confined to; `None` for a cluster-wide rule.
+    pub(crate) namespace: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -91,7 +101,7 @@ impl Expr {
             Self::Binary(one) => vec![&one.left, &one.right],
             Self::Aggregate(one) => std::iter::once(&one.expr).chain(&one.parameter).collect(),
             Self::Call(_, arguments) => arguments.iter().collect(),
-            Self::Recorded(one) => one.rules.iter().map(|(rule, _)| rule).collect(),
+            Self::Recorded(one) => one.rules.iter().map(|rule| &rule.expr).collect(),
             Self::Number(_) | Self::Text(_) | Self::Selector(_) | Self::Range(..) => Vec::new(),
         }
     }
@@ -104,7 +114,7 @@ impl Expr {
             Self::Binary(one) => vec![&mut one.left, &mut one.right],
             Self::Aggregate(one) => std::iter::once(&mut one.expr).chain(&mut one.parameter).collect(),
             Self::Call(_, arguments) => arguments.iter_mut().collect(),
-            Self::Recorded(one) => one.rules.iter_mut().map(|(rule, _)| rule).collect(),
+            Self::Recorded(one) => one.rules.iter_mut().map(|rule| &mut rule.expr).collect(),
             Self::Number(_) | Self::Text(_) | Self::Selector(_) | Self::Range(..) => Vec::new(),
         }
     }

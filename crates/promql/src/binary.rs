@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use crate::{
     Grid, Labels, NAME, QueryError, Row, Value,
     ast::{Binary, Card, Grouping},
+    labels_bytes,
     run::{Run, distinct},
+    series::VALUE_BYTES,
 };
 
 /// Operators by what they are written as.
@@ -72,6 +74,7 @@ pub(crate) fn run(run: &Run<'_>, one: &Binary, grid: Grid) -> Result<Value, Quer
         let (Value::Vector(left), Value::Vector(right)) = sides else {
             return Err(QueryError::Parse(format!("\"{}\" is between instant vectors", one.operator)));
         };
+        reserve_groups(run, left.iter().chain(&right))?;
         return sets(one, left, right).map(Value::Vector);
     };
     let of_scalar = |rows: Vec<Row>, scalar: &[f64], is_right: bool| {
@@ -94,11 +97,16 @@ pub(crate) fn run(run: &Run<'_>, one: &Binary, grid: Grid) -> Result<Value, Quer
         (Value::Vector(rows), Value::Scalar(scalar)) => of_scalar(rows, &scalar, true),
         (Value::Scalar(scalar), Value::Vector(rows)) => of_scalar(rows, &scalar, false),
         (Value::Vector(left), Value::Vector(right)) => {
-            run.spend((left.len() + right.len()).saturating_mul(grid.count))?;
-            vectors(operation, left, right, one).map(Value::Vector)
+            reserve_groups(run, left.iter().chain(&right))?;
+            vectors(run, operation, left, right, one).map(Value::Vector)
         }
         _ => Err(QueryError::Parse(format!("\"{}\" is between numbers", one.operator))),
     }
+}
+
+/// Charges for grouping rows by their matching labels: at most one key, and one flag a step, for each row.
+fn reserve_groups<'a>(run: &Run<'_>, rows: impl Iterator<Item = &'a Row>) -> Result<(), QueryError> {
+    run.budget.reserve(rows.map(|row| labels_bytes(&row.labels) + row.values.len()).sum())
 }
 
 fn present(rows: impl Iterator<Item = Row>) -> impl Iterator<Item = Row> {
@@ -124,7 +132,13 @@ fn grouped(rows: Vec<Row>, matching: Option<&Grouping>) -> BTreeMap<Labels, Vec<
 }
 
 /// Series of the left with the one of the right that belongs to them; the other way around with `group_right`.
-fn vectors(operation: Operation, left: Vec<Row>, right: Vec<Row>, told: &Binary) -> Result<Vec<Row>, QueryError> {
+fn vectors(
+    run: &Run<'_>,
+    operation: Operation,
+    left: Vec<Row>,
+    right: Vec<Row>,
+    told: &Binary,
+) -> Result<Vec<Row>, QueryError> {
     let matching = told.matching.as_ref();
     let is_swapped = matches!(told.card, Card::OneToMany(_));
     let (many, one) = if is_swapped { (right, left) } else { (left, right) };
@@ -144,17 +158,24 @@ fn vectors(operation: Operation, left: Vec<Row>, right: Vec<Row>, told: &Binary)
         for row in &rows {
             // One after the other: each was there when no other was.
             for other in ones {
+                let held = run.budget.held();
+                let labels_max = labels_bytes(&row.labels) + labels_bytes(&other.labels);
+                run.budget.reserve(labels_max + row.values.len() * VALUE_BYTES)?;
                 let values = row.values.iter().zip(&other.values).map(|(value, other)| {
                     let (value, other) = ((*value)?, (*other)?);
                     let (left, right) = if is_swapped { (other, value) } else { (value, other) };
                     operation.apply(left, right, left)
                 });
-                let labels = labels(row, other, &key, operation, told);
-                found.push(Row { values: values.collect(), labels });
+                let values: Vec<Option<f64>> = values.collect();
+                if values.iter().any(Option::is_some) {
+                    found.push(Row { values, labels: labels(row, other, &key, operation, told) });
+                } else {
+                    run.budget.release_to(held);
+                }
             }
         }
     }
-    joined(present(found.into_iter()))
+    joined(found.into_iter())
 }
 
 /// Whether two of them are there at once.

@@ -2,18 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use api::matcher::Operator;
-use regex::Regex;
+use api::matcher::{MatcherError, Operator};
+use regex::bytes::Captures;
 
 use crate::{
     Grid, Labels, QueryError, Row, Value,
+    aggregate::SORT_WORK,
     ast::Expr,
     run::{Matrix, Run, distinct},
+    series::rows_bytes,
     window::{self, WINDOWS, Window},
 };
 
 /// The label that has a bucket's upper end.
 const BUCKET: &str = "le";
+
+/// Longest label value that `label_replace` or `label_join` may produce. Nested calls would otherwise grow it exponentially.
+const LABEL_BYTES_MAX: usize = 4 << 10;
 
 /// What becomes of a value.
 type Maths = fn(f64) -> f64;
@@ -94,7 +99,8 @@ fn text(run: &Run<'_>, call: &Call<'_>, index: usize, grid: Grid) -> Result<Stri
 }
 
 fn over_time(run: &Run<'_>, call: &Call<'_>, grid: Grid, function: &window::Function) -> Result<Vec<Row>, QueryError> {
-    let (_, keeps_name, compute) = function;
+    let (name, keeps_name, compute) = function;
+    let weight = if *name == "quantile_over_time" { SORT_WORK } else { 1 };
     // The range is the first or the last of two arguments; the other is a number.
     let is_range = |argument: &&Expr| matches!(argument, Expr::Range(..) | Expr::Subquery(_));
     let about = call.arguments.iter().find(is_range);
@@ -107,24 +113,35 @@ fn over_time(run: &Run<'_>, call: &Call<'_>, grid: Grid, function: &window::Func
     let Matrix { series, range, back } = run.matrix(about, grid)?;
     let mut rows = Vec::new();
     for one in series {
-        let points: Vec<(i64, f64)> = one.points.iter().filter_map(|(at, value)| Some((*at, (*value)?))).collect();
-        let (mut from, mut to, mut seen) = (0, 0, 0);
-        let values = grid.times().zip(&number).map(|(at, number)| {
-            let (start, end) = (at - back - range, at - back);
-            from += points[from..].partition_point(|(time, _)| *time <= start);
-            to = to.max(from);
-            to += points[to..].partition_point(|(time, _)| *time <= end);
-            seen += to - from;
-            let points = &points[from..to];
-            if points.is_empty() { None } else { compute(&Window { points, start, end }, *number) }
-        });
-        let row = Row { values: values.collect(), labels: one.labels };
-        run.spend(seen + grid.count)?;
-        if row.values.iter().any(Option::is_some) {
-            rows.push(if *keeps_name { row } else { row.unnamed(|value| value) });
-        }
+        let held = run.budget.held();
+        // The copy without gaps, and what a function copies of one window.
+        run.budget.reserve(one.points.len() * 2 * size_of::<(i64, f64)>())?;
+        run.budget.release_to(held);
+        let mut points = Vec::with_capacity(one.points.len());
+        points.extend(one.points.iter().filter_map(|(at, value)| Some((*at, (*value)?))));
+        let windows = || windows(&points, grid.before(back), range);
+        // Windows overlap, so their total size can be the product of the steps and the points.
+        run.budget.spend(grid.count)?;
+        run.budget.spend(windows().map(|window| window.points.len()).sum::<usize>().saturating_mul(weight))?;
+        let values = windows()
+            .zip(&number)
+            .map(|(window, number)| if window.points.is_empty() { None } else { compute(&window, *number) });
+        let row = run.row(&one.labels, grid, values)?;
+        rows.extend(row.map(|row| if *keeps_name { row } else { row.unnamed(|value| value) }));
     }
     distinct(rows.into_iter())
+}
+
+/// For each step, the points within `range` before it.
+fn windows(points: &[(i64, f64)], grid: Grid, range: i64) -> impl Iterator<Item = Window<'_>> {
+    let (mut from, mut to) = (0, 0);
+    grid.times().map(move |end| {
+        let start = end - range;
+        from += points[from..].partition_point(|(time, _)| *time <= start);
+        to = to.max(from);
+        to += points[to..].partition_point(|(time, _)| *time <= end);
+        Window { points: &points[from..to], start, end }
+    })
 }
 
 /// 1 where there is nothing, with the labels that it would have had.
@@ -194,38 +211,61 @@ fn sorted(run: &Run<'_>, call: &Call<'_>, grid: Grid, falling: bool) -> Result<V
 }
 
 fn label_replace(run: &Run<'_>, call: &Call<'_>, grid: Grid) -> Result<Value, QueryError> {
-    let rows = run.vector(argument(call, 0)?, grid)?;
+    let mut rows = run.vector(argument(call, 0)?, grid)?;
     let mut texts = Vec::new();
     for index in 1..5 {
         texts.push(text(run, call, index, grid)?);
     }
     let [to, replacement, from, pattern] = &texts[..] else { return Ok(Value::Vector(rows)) };
-    let expression = Regex::new(&format!("^(?s:{pattern})$"));
-    let expression = expression
-        .map_err(|_| QueryError::Failed(format!("invalid regular expression in label_replace(): {pattern}")))?;
-    let rows = rows.into_iter().map(|mut row| {
-        let value = row.labels.get(from).cloned().unwrap_or_default();
-        if let Some(found) = expression.captures(&value) {
-            let mut made = String::new();
-            found.expand(replacement, &mut made);
+    let regex = run.regexes.borrow_mut().anchored(pattern).map_err(|error| match error {
+        MatcherError::Expression(..) => {
+            QueryError::Failed(format!("invalid regular expression in label_replace(): {pattern}"))
+        }
+        MatcherError::TooMuch(_) => error.into(),
+    })?;
+    for row in &mut rows {
+        let value = row.labels.get(from).map_or("", String::as_str);
+        run.budget.spend(value.len() + replacement.len())?;
+        if let Some(found) = regex.captures(value.as_bytes()) {
+            let made = expanded(run, &found, replacement, value.len())?;
+            reserve_label(run, call, to, made.len())?;
             set(&mut row.labels, to, made);
         }
-        row
-    });
-    distinct(rows).map(Value::Vector)
+    }
+    distinct(rows.into_iter()).map(Value::Vector)
+}
+
+/// Expands `$1` and the like, after checking that the longest possible result fits in the budget.
+fn expanded(run: &Run<'_>, found: &Captures<'_>, template: &str, longest: usize) -> Result<String, QueryError> {
+    let (held, mut made) = (run.budget.held(), Vec::new());
+    run.budget.reserve(template.len() + template.matches('$').count() * longest)?;
+    found.expand(template.as_bytes(), &mut made);
+    run.budget.release_to(held);
+    Ok(String::from_utf8_lossy(&made).into_owned())
 }
 
 fn label_join(run: &Run<'_>, call: &Call<'_>, grid: Grid) -> Result<Value, QueryError> {
-    let rows = run.vector(argument(call, 0)?, grid)?;
+    let mut rows = run.vector(argument(call, 0)?, grid)?;
     let (to, between) = (text(run, call, 1, grid)?, text(run, call, 2, grid)?);
     let from = (3..call.arguments.len()).map(|index| text(run, call, index, grid)).collect::<Result<Vec<_>, _>>()?;
-    let rows = rows.into_iter().map(|mut row| {
+    for row in &mut rows {
+        run.budget.spend(from.len() * SORT_WORK)?;
         let values: Vec<&str> = from.iter().map(|name| row.labels.get(name).map_or("", String::as_str)).collect();
+        let separators = between.len() * values.len().saturating_sub(1);
+        reserve_label(run, call, &to, values.iter().map(|value| value.len()).sum::<usize>() + separators)?;
         let made = values.join(&between);
         set(&mut row.labels, &to, made);
-        row
-    });
-    distinct(rows).map(Value::Vector)
+    }
+    distinct(rows.into_iter()).map(Value::Vector)
+}
+
+/// Charges for a new label whose value has this length.
+fn reserve_label(run: &Run<'_>, call: &Call<'_>, name: &str, length: usize) -> Result<(), QueryError> {
+    if length > LABEL_BYTES_MAX {
+        let why = format!("{}() would produce a label value of more than {LABEL_BYTES_MAX} bytes", call.name);
+        return Err(QueryError::Failed(why));
+    }
+    run.budget.reserve(name.len() + length)
 }
 
 /// An empty label is none.
@@ -242,6 +282,7 @@ type Bucket = (f64, Vec<Option<f64>>);
 
 fn histogram_quantile(run: &Run<'_>, call: &Call<'_>, grid: Grid) -> Result<Value, QueryError> {
     let (parts, rows) = (run.scalar(argument(call, 0)?, grid)?, run.vector(argument(call, 1)?, grid)?);
+    run.budget.spend(rows_bytes(&rows) / 2)?;
     let mut histograms: BTreeMap<Labels, Vec<Bucket>> = BTreeMap::new();
     for mut row in rows {
         row.labels.remove(crate::NAME);

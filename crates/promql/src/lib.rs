@@ -7,6 +7,7 @@
 mod aggregate;
 mod ast;
 mod binary;
+mod budget;
 mod functions;
 mod lexer;
 mod parse;
@@ -16,15 +17,14 @@ mod run;
 mod series;
 mod window;
 
+pub use budget::{Budget, MEMORY_BYTES_MAX};
 pub use plan::Need;
-pub use recorded::Rule;
-pub use series::{Grid, Labels, NAME, Row, Series, Value};
+pub use recorded::{Rule, Rules};
+pub use series::{Grid, Labels, NAME, POINT_BYTES, Row, Series, Value, labels_bytes};
 
+use api::matcher::MatcherError;
 use ast::Expr;
 use run::Run;
-
-/// Longest query, in bytes.
-const QUERY_BYTES_MAX: usize = 16 << 10;
 
 /// Why there is no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,9 +41,31 @@ pub enum QueryError {
     /// It would take too much.
     #[error("query processing would take too much: ask for less time, fewer series or a larger step")]
     TooMuch,
+    /// It exceeds the memory limit.
+    #[error(
+        "query processing would use more than {} MiB of memory: ask for less time, fewer series or a larger step",
+        MEMORY_BYTES_MAX >> 20
+    )]
+    TooLarge,
+    /// Its deadline passed or its client disconnected.
+    #[error("query was canceled")]
+    Cancelled,
 }
 
-/// See the file's head.
+impl QueryError {
+    /// Whether the query as a whole ran out of [`Budget`], as opposed to one expression being wrong.
+    fn is_over_budget(&self) -> bool {
+        matches!(self, Self::TooMuch | Self::TooLarge | Self::Cancelled)
+    }
+}
+
+impl From<MatcherError> for QueryError {
+    fn from(error: MatcherError) -> Self {
+        Self::Parse(error.to_string())
+    }
+}
+
+/// A parsed PromQL expression.
 #[derive(Clone, Debug)]
 pub struct Query(Expr);
 
@@ -53,9 +75,6 @@ impl Query {
     /// # Errors
     /// Where it is none, or has something that is not served.
     pub fn parse(text: &str) -> Result<Self, QueryError> {
-        if text.len() > QUERY_BYTES_MAX {
-            return Err(QueryError::Parse(format!("it has more than {QUERY_BYTES_MAX} bytes")));
-        }
         parse::parse(text).map(Self)
     }
 
@@ -65,13 +84,13 @@ impl Query {
         recorded::has_names(&self.0)
     }
 
-    /// The same query, with what rules say in the place of the names that they have.
+    /// Replaces recorded names with the expressions of their rules. Returns a warning for each namespaced rule that was
+    /// skipped because it is invalid.
     ///
     /// # Errors
-    /// Where a rule is none, or there are too many.
-    pub fn with_rules(mut self, rules: &dyn Fn(&str) -> Vec<Rule>) -> Result<Self, QueryError> {
-        recorded::resolve(&mut self.0, rules)?;
-        Ok(self)
+    /// If a cluster-wide rule is invalid, or the expansion exceeds a limit.
+    pub fn expand_rules(&mut self, rules: &dyn Rules, budget: &Budget) -> Result<Vec<String>, QueryError> {
+        recorded::expand(&mut self.0, rules, budget)
     }
 
     /// The figures that it looks at for such steps.
@@ -80,19 +99,21 @@ impl Query {
         plan::needs(&self.0, grid)
     }
 
-    /// Works it out, of figures that hold at least all it [`Query::needs`].
+    /// Evaluates the query over series that include all that it [`Query::needs`]. Returns the result, which stays
+    /// reserved in `budget`, and a warning for each namespaced rule that failed.
     ///
     /// # Errors
-    /// Where it has no answer.
-    pub fn run(&self, grid: Grid, figures: &[Series]) -> Result<Value, QueryError> {
-        let run = Run::new(figures);
-        match (&self.0, grid.count) {
+    /// If the query is invalid for these series, exceeds the budget or is cancelled.
+    pub fn run(&self, grid: Grid, figures: &[Series], budget: &Budget) -> Result<(Value, Vec<String>), QueryError> {
+        let run = Run::new(figures, budget);
+        let value = match (&self.0, grid.count) {
             (Expr::Range(..), 1) => run.points(&self.0, grid).map(Value::Points),
             (Expr::Range(..) | Expr::Text(_), count) if count > 1 => {
                 Err(QueryError::Parse("a query over a range must give a scalar or an instant vector".to_owned()))
             }
             _ => run.value(&self.0, grid),
-        }
+        }?;
+        Ok((value, run.into_warnings()))
     }
 }
 

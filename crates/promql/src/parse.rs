@@ -9,6 +9,15 @@ use crate::{
     lexer::{Token, tokens},
 };
 
+/// Longest query or rule expression.
+const QUERY_BYTES_MAX: usize = 16 << 10;
+
+/// Labels in one `by`, `without`, `on`, `ignoring` or `group_left` list. Each series is compared with all of them.
+const LABEL_LIST_MAX: usize = 64;
+
+/// Longest range, step or offset, in milliseconds: about 300 years. Sums of nested durations cannot overflow.
+const DURATION_MAX: i64 = 10_000_000_000_000;
+
 /// Parts within one another.
 const DEPTH_MAX: usize = 50;
 
@@ -43,6 +52,9 @@ const SIGN: u8 = 5;
 
 /// Reads a query.
 pub(crate) fn parse(query: &str) -> Result<Expr, QueryError> {
+    if query.len() > QUERY_BYTES_MAX {
+        return Err(QueryError::Parse(format!("it has more than {QUERY_BYTES_MAX} bytes")));
+    }
     let mut rest = Rest { tokens: tokens(query)?, at: 0, depth: 0, operators: 0 };
     let expr = rest.expr(0)?;
     if rest.at < rest.tokens.len() { Err(rest.unexpected("end of the query")) } else { Ok(expr) }
@@ -230,6 +242,9 @@ impl Rest {
         self.want("(")?;
         let mut labels = Vec::new();
         while !self.takes(")") {
+            if labels.len() == LABEL_LIST_MAX {
+                return Err(self.error(&format!("more than {LABEL_LIST_MAX} labels in a list")));
+            }
             labels.push(self.label()?);
             if !self.takes(",") {
                 self.want(")")?;
@@ -289,6 +304,7 @@ impl Rest {
 
     fn duration(&mut self) -> Result<i64, QueryError> {
         let millis = match self.next() {
+            Some(Token::Duration(millis)) if *millis > DURATION_MAX => return Err(self.error("duration out of range")),
             Some(Token::Duration(millis)) => *millis,
             Some(Token::Number(seconds)) if (0.0..1e10).contains(seconds) => (seconds * 1000.0) as i64,
             _ => return Err(self.unexpected("a duration such as 5m")),
@@ -304,6 +320,10 @@ impl Rest {
             return Err(self.error("duration must be greater than 0"));
         }
         if self.takes(":") {
+            // This also keeps `a[1:][1:]...` from nesting without passing the depth check.
+            if matches!(expr, Expr::Range(..) | Expr::Subquery(_)) {
+                return Err(self.error("subquery is only allowed on an instant vector"));
+            }
             let step = if matches!(self.next(), Some(Token::Sign("]"))) { None } else { Some(self.duration()?) };
             self.want("]")?;
             return Ok(Expr::Subquery(Box::new(Subquery { expr, range, step, offset: 0 })));

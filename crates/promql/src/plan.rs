@@ -57,7 +57,7 @@ fn look(expr: &Expr, grid: Grid, is_outer: bool, needs: &mut Vec<Need>) {
         Expr::Subquery(sub) => look(&sub.expr, inner(sub, grid), false, needs),
         Expr::Recorded(one) => {
             let (before, is_outer) = (grid.before(one.selector.offset), is_outer && one.selector.offset == 0);
-            one.rules.iter().for_each(|(rule, _)| look(rule, before, is_outer, needs));
+            one.rules.iter().for_each(|rule| look(&rule.expr, before, is_outer, needs));
         }
         other => other.parts().into_iter().for_each(|part| look(part, grid, is_outer, needs)),
     }

@@ -1,26 +1,26 @@
 //! Works out expressions. Main type: [`Run`].
 
-use std::cell::Cell;
+use std::borrow::Cow;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::matcher::Matchers;
+use api::matcher::{Matchers, Regexes};
 
 use crate::{
-    Grid, Labels, NAME, QueryError, Row, Series, Value, aggregate,
+    Budget, Grid, Labels, NAME, POINT_BYTES, QueryError, Row, Series, Value, aggregate,
     ast::{Expr, Recorded, Selector},
-    binary, functions,
+    binary, functions, labels_bytes,
     plan::{self, LOOKBACK},
+    recorded,
+    series::VALUE_BYTES,
 };
 
-/// Values that are looked at or made: some seconds of work.
-const WORK_MAX: usize = 300_000_000;
-
-/// Values of one part of a query.
-const VALUES_MAX: usize = 20_000_000;
+/// Work of testing one series against one matcher.
+const MATCH_WORK: usize = 4;
 
 /// Figures over a range before each step.
-pub(crate) struct Matrix {
-    pub(crate) series: Vec<Series>,
+pub(crate) struct Matrix<'a> {
+    pub(crate) series: Vec<Cow<'a, Series>>,
     /// How far each step looks back, and from where.
     pub(crate) range: i64,
     pub(crate) back: i64,
@@ -29,26 +29,58 @@ pub(crate) struct Matrix {
 /// One run of a query.
 pub(crate) struct Run<'a> {
     figures: &'a [Series],
-    work: Cell<usize>,
+    pub(crate) budget: &'a Budget,
+    pub(crate) regexes: RefCell<Regexes>,
+    warnings: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Run<'a> {
-    pub(crate) fn new(figures: &'a [Series]) -> Self {
-        Self { figures, work: Cell::new(0) }
+    pub(crate) fn new(figures: &'a [Series], budget: &'a Budget) -> Self {
+        Self { figures, budget, regexes: RefCell::default(), warnings: RefCell::default() }
     }
 
-    /// Counts what is about to be done.
-    pub(crate) fn spend(&self, values: usize) -> Result<(), QueryError> {
-        self.work.set(self.work.get().saturating_add(values));
-        if values > VALUES_MAX || self.work.get() > WORK_MAX { Err(QueryError::TooMuch) } else { Ok(()) }
+    pub(crate) fn into_warnings(self) -> Vec<String> {
+        self.warnings.into_inner().into_iter().collect()
     }
 
+    /// Evaluates an expression. Afterwards only its result stays reserved.
+    ///
+    /// This charges for one row and one scalar, and for one pass over the result by the caller. An operator that
+    /// allocates or iterates more than that must charge for it.
     pub(crate) fn value(&self, expr: &Expr, grid: Grid) -> Result<Value, QueryError> {
+        let held = self.budget.held();
+        self.budget.reserve(grid.count.saturating_mul(VALUE_BYTES + size_of::<f64>()))?;
+        let value = self.evaluate(expr, grid);
+        self.budget.release_to(held);
+        let value = value?;
+        self.budget.reserve(value.bytes())?;
+        Ok(value)
+    }
+
+    /// Reserves a row, then computes its values. Returns `None` if all of them are absent.
+    pub(crate) fn row(
+        &self,
+        labels: &Labels,
+        grid: Grid,
+        values: impl Iterator<Item = Option<f64>>,
+    ) -> Result<Option<Row>, QueryError> {
+        let held = self.budget.held();
+        self.budget.reserve(labels_bytes(labels) + grid.count * VALUE_BYTES)?;
+        let mut all = Vec::with_capacity(grid.count);
+        for value in values {
+            self.budget.poll()?;
+            all.push(value);
+        }
+        if all.iter().all(Option::is_none) {
+            self.budget.release_to(held);
+            return Ok(None);
+        }
+        Ok(Some(Row { labels: labels.clone(), values: all }))
+    }
+
+    fn evaluate(&self, expr: &Expr, grid: Grid) -> Result<Value, QueryError> {
         match expr {
-            Expr::Number(number) => {
-                self.spend(grid.count)?;
-                Ok(Value::Scalar(vec![*number; grid.count]))
-            }
+            Expr::Number(number) => Ok(Value::Scalar(vec![*number; grid.count])),
             Expr::Text(text) => Ok(Value::Text(text.clone())),
             Expr::Negative(one) => Ok(match self.value(one, grid)? {
                 Value::Scalar(values) => Value::Scalar(values.into_iter().map(|value| -value).collect()),
@@ -68,29 +100,41 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// What rules say, under their name; the first that tells of a series counts.
+    /// Evaluates the rules of a recorded name. If two rules produce the same series, the first one wins.
     fn recorded(&self, one: &Recorded, grid: Grid) -> Result<Vec<Row>, QueryError> {
-        let matchers = &one.selector.matchers;
-        let name = matchers.iter().find(|one| one.label == NAME).map(|one| one.value.clone()).unwrap_or_default();
-        let matchers = Matchers::new(matchers).map_err(|error| QueryError::Parse(error.to_string()))?;
-        let mut all: BTreeMap<Labels, Row> = BTreeMap::new();
-        for (rule, labels) in &one.rules {
-            let rows = match self.value(rule, grid.before(one.selector.offset))? {
-                Value::Vector(rows) => rows,
-                Value::Scalar(values) => {
-                    vec![Row { labels: Labels::new(), values: values.into_iter().map(Some).collect() }]
+        let name = recorded::name(&one.selector).unwrap_or_default();
+        let matchers = Matchers::within(&one.selector.matchers, &mut self.regexes.borrow_mut())?;
+        let mut all: BTreeMap<Labels, Vec<Option<f64>>> = BTreeMap::new();
+        for rule in &one.rules {
+            let rows = match (self.rows(&rule.expr, grid.before(one.selector.offset)), &rule.namespace) {
+                (Err(error), Some(namespace)) if !error.is_over_budget() => {
+                    self.warnings.borrow_mut().insert(recorded::skipped(name, namespace, &error));
+                    continue;
                 }
-                _ => Vec::new(),
+                (rows, _) => rows?,
             };
-            for mut row in rows {
-                row.labels.extend(labels.clone());
-                row.labels.insert(NAME.to_owned(), name.clone());
-                if matchers.hold(|name| row.labels.get(name).map(String::as_str)) {
-                    all.entry(row.labels.clone()).or_insert(row);
+            let added = labels_bytes(&rule.labels) + name.len();
+            for Row { mut labels, values } in rows {
+                self.budget.reserve(added)?;
+                labels.extend(rule.labels.clone());
+                labels.insert(NAME.to_owned(), name.to_owned());
+                if matchers.hold(|name| labels.get(name).map(String::as_str)) {
+                    all.entry(labels).or_insert(values);
                 }
             }
         }
-        Ok(all.into_values().collect())
+        Ok(all.into_iter().map(|(labels, values)| Row { labels, values }).collect())
+    }
+
+    /// Evaluates an expression as a vector; a scalar becomes one row without labels.
+    fn rows(&self, expr: &Expr, grid: Grid) -> Result<Vec<Row>, QueryError> {
+        match self.value(expr, grid)? {
+            Value::Vector(rows) => Ok(rows),
+            Value::Scalar(values) => {
+                Ok(Vec::from_iter(self.row(&Labels::new(), grid, values.into_iter().map(Some))?))
+            }
+            _ => Ok(Vec::new()),
+        }
     }
 
     pub(crate) fn vector(&self, expr: &Expr, grid: Grid) -> Result<Vec<Row>, QueryError> {
@@ -108,48 +152,50 @@ impl<'a> Run<'a> {
     }
 
     fn chosen(&self, selector: &Selector) -> Result<Vec<&'a Series>, QueryError> {
-        let matchers = Matchers::new(&selector.matchers).map_err(|error| QueryError::Parse(error.to_string()))?;
-        let holds = |series: &&Series| matchers.hold(|name| series.labels.get(name).map(String::as_str));
-        Ok(self.figures.iter().filter(holds).collect())
+        let matchers = Matchers::within(&selector.matchers, &mut self.regexes.borrow_mut())?;
+        self.budget.spend(self.figures.len() * selector.matchers.len() * MATCH_WORK)?;
+        let mut chosen = Vec::new();
+        for series in self.figures {
+            self.budget.poll()?;
+            if matchers.hold(|name| series.labels.get(name).map(String::as_str)) {
+                chosen.push(series);
+            }
+        }
+        Ok(chosen)
     }
 
     /// For each step the newest value, unless it is too old.
     fn newest(&self, selector: &Selector, grid: Grid) -> Result<Vec<Row>, QueryError> {
-        let (chosen, back) = (self.chosen(selector)?, selector.offset);
-        self.spend(chosen.len().saturating_mul(grid.count))?;
-        let row = |series: &Series| {
+        let mut rows = Vec::new();
+        for series in self.chosen(selector)? {
             let mut next = 0;
             let values = grid.times().map(|at| {
-                let at = at - back;
+                let at = at - selector.offset;
                 next += series.points[next..].partition_point(|(time, _)| *time <= at);
                 let (time, value) = series.points[..next].last()?;
                 value.filter(|_| *time > at - LOOKBACK)
             });
-            Row { values: values.collect(), labels: series.labels.clone() }
-        };
-        let rows = chosen.into_iter().map(row);
-        Ok(rows.filter(|row| row.values.iter().any(Option::is_some)).collect())
+            rows.extend(self.row(&series.labels, grid, values)?);
+        }
+        Ok(rows)
     }
 
     /// What a function over a range is about.
-    pub(crate) fn matrix(&self, expr: &Expr, grid: Grid) -> Result<Matrix, QueryError> {
+    pub(crate) fn matrix(&self, expr: &Expr, grid: Grid) -> Result<Matrix<'a>, QueryError> {
         match expr {
             Expr::Range(selector, range) => Ok(Matrix {
-                series: self.chosen(selector)?.into_iter().cloned().collect(),
+                series: self.chosen(selector)?.into_iter().map(Cow::Borrowed).collect(),
                 range: *range,
                 back: selector.offset,
             }),
             Expr::Subquery(sub) => {
                 let inner = plan::inner(sub, grid);
-                self.spend(inner.count)?;
-                let rows = match self.value(&sub.expr, inner)? {
-                    Value::Vector(rows) => rows,
-                    Value::Scalar(values) => {
-                        vec![Row { labels: Labels::new(), values: values.into_iter().map(Some).collect() }]
-                    }
-                    _ => Vec::new(),
+                let rows = self.rows(&sub.expr, inner)?;
+                // Rows are converted one by one, so only one of them exists in both forms.
+                self.budget.reserve(inner.count * (rows.len() * (POINT_BYTES - VALUE_BYTES) + POINT_BYTES))?;
+                let series = |row: Row| {
+                    Cow::Owned(Series { points: inner.times().zip(row.values).collect(), labels: row.labels })
                 };
-                let series = |row: Row| Series { points: inner.times().zip(row.values).collect(), labels: row.labels };
                 Ok(Matrix { series: rows.into_iter().map(series).collect(), range: sub.range, back: sub.offset })
             }
             _ => Err(QueryError::Parse("a range such as metric[5m] is expected".to_owned())),
@@ -158,13 +204,17 @@ impl<'a> Run<'a> {
 
     /// Figures as they were taken, within the range before one step.
     pub(crate) fn points(&self, expr: &Expr, grid: Grid) -> Result<Vec<Series>, QueryError> {
-        let Matrix { mut series, range, back } = self.matrix(expr, grid)?;
-        let to = grid.start - back;
-        for one in &mut series {
+        let Matrix { series, range, back } = self.matrix(expr, grid)?;
+        let (to, mut all) = (grid.start - back, Vec::new());
+        for one in series {
+            self.budget.reserve(labels_bytes(&one.labels) + one.points.len() * POINT_BYTES)?;
+            let mut one = one.into_owned();
             one.points.retain(|(at, value)| value.is_some() && *at > to - range && *at <= to);
+            if !one.points.is_empty() {
+                all.push(one);
+            }
         }
-        series.retain(|one| !one.points.is_empty());
-        Ok(series)
+        Ok(all)
     }
 }
 

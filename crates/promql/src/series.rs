@@ -8,6 +8,25 @@ pub const NAME: &str = "__name__";
 /// Names and values.
 pub type Labels = BTreeMap<String, String>;
 
+/// Memory of one value of a [`Row`].
+pub(crate) const VALUE_BYTES: usize = size_of::<Option<f64>>();
+
+/// Memory of one point of a [`Series`].
+pub const POINT_BYTES: usize = size_of::<(i64, Option<f64>)>();
+
+/// Estimates the memory of a label set, including its map nodes and the allocator's overhead.
+#[must_use]
+pub fn labels_bytes(labels: &Labels) -> usize {
+    const FIRST_NODE_BYTES: usize = 640;
+    const ENTRY_BYTES: usize = 96;
+    FIRST_NODE_BYTES + labels.iter().map(|(name, value)| ENTRY_BYTES + name.len() + value.len()).sum::<usize>()
+}
+
+/// Estimates the memory of rows.
+pub(crate) fn rows_bytes(rows: &[Row]) -> usize {
+    rows.iter().map(|row| labels_bytes(&row.labels) + row.values.len() * VALUE_BYTES).sum()
+}
+
 /// A figure as it was taken.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Series {
@@ -75,4 +94,17 @@ pub enum Value {
     Points(Vec<Series>),
     /// Text.
     Text(String),
+}
+
+impl Value {
+    /// Estimates its memory.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Scalar(values) => size_of_val(values.as_slice()),
+            Self::Vector(rows) => rows_bytes(rows),
+            Self::Points(all) => all.iter().map(|one| labels_bytes(&one.labels) + one.points.len() * POINT_BYTES).sum(),
+            Self::Text(text) => text.len(),
+        }
+    }
 }

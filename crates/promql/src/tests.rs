@@ -1,6 +1,9 @@
 //! Queries and their answers, as Prometheus gives them.
 
-use crate::{Grid, Labels, Query, Series, Value};
+mod limits;
+mod rules;
+
+use crate::{Budget, Grid, Labels, Query, Series, Value};
 
 const MINUTE: i64 = 60_000;
 
@@ -63,7 +66,7 @@ fn answer(query: &str, grid: Grid) -> String {
             let is_needed = |at: i64| needs.iter().any(|need| (need.from..=need.to).contains(&at));
             one.points.retain(|(at, _)| is_needed(*at));
         }
-        query.run(grid, &figures)
+        query.run(grid, &figures, &Budget::default()).map(|(value, _)| value)
     });
     answer.map_or_else(|error| format!("! {error}"), shown)
 }
@@ -151,30 +154,6 @@ fn functions() {
     check("scalar(sum(mem)) + time()", "310");
     check("vector(1)", "{} 1");
     check("sort_desc(mem)", "{__name__=mem,node=n1,pod=a} 6; {__name__=mem,node=n2,pod=b} 4");
-}
-
-#[test]
-fn recorded_names_are_what_their_rules_say() {
-    let rules = |name: &str| -> Vec<crate::Rule> {
-        let rule = |expr: &str, kind: &str| (expr.to_owned(), [("kind".to_owned(), kind.to_owned())].into());
-        match name {
-            "pod:mem:sum" => vec![rule("sum by (pod) (mem)", "m")],
-            "both:max" => vec![rule("max(pod:mem:sum{pod=\"a\"})", "a"), rule("max(mem{pod=\"b\"})", "b")],
-            "round:round" => vec![rule("round:round", "r")],
-            _ => Vec::new(),
-        }
-    };
-    let check = |query: &str, expect: &str| {
-        let grid = Grid { start: 5 * MINUTE, step: 1, count: 1 };
-        let found = Query::parse(query).and_then(|query| query.with_rules(&rules)?.run(grid, &figures()));
-        assert_eq!(found.map_or_else(|error| error.to_string(), shown), expect, "{query}");
-    };
-    check("pod:mem:sum", "{__name__=pod:mem:sum,kind=m,pod=a} 6; {__name__=pod:mem:sum,kind=m,pod=b} 4");
-    check("sum(pod:mem:sum{pod=\"a\"} offset 2m)", "{} 4");
-    check("sum by (kind) (both:max)", "{kind=a} 6; {kind=b} 4");
-    check("max_over_time(pod:mem:sum{pod=\"a\"}[3m])", "{kind=m,pod=a} 6");
-    check("nobody:said:so", "");
-    check("round:round", "round:round: more than 500 rules, or 8 within one another, are recorded");
 }
 
 #[test]

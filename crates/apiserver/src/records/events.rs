@@ -20,14 +20,15 @@ const SINCE_DEFAULT: SignedDuration = SignedDuration::from_hours(24);
 /// Answers a request.
 pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
     let named = asked.query.all("namespace").filter(|name| !name.is_empty()).map(ToOwned::to_owned).collect();
-    let question = Question {
-        namespaces: readers::namespaces(&asked, readers::EVENTS, named).await?,
-        ..question(&asked, clock::now())?
-    };
+    let readers::Readable { namespaces, created } = readers::namespaces(&asked, readers::EVENTS, named).await?;
+    let question = Question { namespaces, created, ..question(&asked, clock::now())? };
     let view = newest(&asked).await?;
     let scope = Scope { prefix: object::prefix(&CORE_EVENT, ""), index: None };
     let live = match asked.query.flag("follow") {
-        true => Some((asked.shared.storage.watch(scope, view.revision())?, asked.shared.streams.place()?)),
+        true => {
+            let place = (asked.tenant.stream()?, asked.shared.streams.place()?);
+            Some((asked.shared.storage.watch(scope, view.revision())?, place))
+        }
         false => None,
     };
     let (found, told) = search(&asked, view, &question).await?;
@@ -37,7 +38,7 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
         logs::warn(&format!("only the newest {LINES_MAX} events are here: ask for less time"), &mut text);
     }
     found.lines.iter().for_each(|line| push(&line.text, &mut text));
-    let Some((news, place)) = live else { return Ok(plain(200, "application/x-ndjson", text.into())) };
+    let Some((news, place)) = live else { return asked.respond(200, "application/x-ndjson", text) };
     let sieve = Sieve::new(&question).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let news = news.map(move |batch| {
         let (_kept, mut text) = (&place, Vec::new());
@@ -51,8 +52,9 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
         }
         text.into()
     });
-    let all =
-        stream::iter([text.into()]).chain(news).filter(|text: &bytes::Bytes| std::future::ready(!text.is_empty()));
+    let all = stream::iter([asked.tenant.buffer(text)?])
+        .chain(news)
+        .filter(|text: &bytes::Bytes| std::future::ready(!text.is_empty()));
     let all = all.take_until(asked.lease.ended().boxed());
     Ok(plain(200, "application/x-ndjson", ReplyBody::Stream(all.boxed())))
 }
@@ -106,23 +108,35 @@ pub(super) async fn search(
     question: &Question,
 ) -> Result<(Answer, Vec<String>), ApiError> {
     let (records, chosen) = (asked.shared.archive.records()?, question.clone());
-    let choosing = tokio::task::spawn_blocking(move || {
+    let choosing = asked.evaluate(move |budget| {
         let prefixes = match &chosen.namespaces {
             Some(all) => all.iter().map(|namespace| object::prefix(&CORE_EVENT, namespace)).collect(),
             None => vec![object::prefix(&CORE_EVENT, "")],
         };
         let records = prefixes.iter().flat_map(|prefix| view.range(prefix, None));
+        // A cancelled evaluation has no reader, so its partial result is never used.
+        let records = records.take_while(|_| budget.poll().is_ok());
         events::choose(records.map(|record| object::decode(record)), &chosen)
     });
-    let now = choosing.await.map_err(ApiError::internal)?;
-    let mut all = vec![now.map_err(|error| ApiError::bad_request(error.to_string()))?];
+    let live = choosing.await?.map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let (mut reservations, mut all) = (vec![asked.tenant.reserve(live.text_bytes())?], vec![live]);
+    let take = |answer, reservation| {
+        all.push(answer);
+        reservations.push(reservation);
+        Ok(())
+    };
     let ask = super::Question::Events(question.clone());
-    let mut told = gather::all(&*records, &ask, (gather::read, Answer::extend), |answer| all.push(answer)).await?;
+    let mut told = gather::all((&*records, &asked.tenant), &ask, (gather::read, Answer::extend), take).await?;
     // Another node has most of it, too.
     told.iter_mut().for_each(|warning| *warning = warning.replacen("what node", "what only node", 1));
-    let mut found = Answer::merge(all, usize::MAX, question.newest);
-    events::distinct(&mut found);
-    found.limit(question.limit, question.newest);
+    let (limit, newest) = (question.limit, question.newest);
+    let merging = asked.evaluate(move |_| {
+        let mut found = Answer::merge(all, usize::MAX, newest);
+        events::distinct(&mut found);
+        found.limit(limit, newest);
+        found
+    });
+    let found = merging.await?;
     if found.late {
         told.push("some events were not read in time: ask for less time".to_owned());
     }

@@ -13,7 +13,7 @@ use http::Response;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use super::{Asked, Records, gather, readers, times};
+use super::{Asked, Records, gather, limits::Tenant, readers, times};
 use crate::{
     http::{body::ReplyBody, query::Query},
     serve::plain,
@@ -33,9 +33,10 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
     let now = clock::now();
     let named = asked.query.all("namespace").filter(|name| !name.is_empty()).map(ToOwned::to_owned).collect();
     let mut question = question(&asked.query, now)?;
-    question.namespaces = readers::namespaces(&asked, readers::LOGS, named).await?;
-    let records = asked.shared.archive.records()?;
-    let place = asked.shared.streams.place()?;
+    let readable = readers::namespaces(&asked, readers::LOGS, named).await?;
+    (question.namespaces, question.created) = (readable.namespaces, readable.created);
+    let (records, tenant) = (asked.shared.archive.records()?, asked.tenant.clone());
+    let place = (tenant.stream()?, asked.shared.streams.place()?);
     let live = match asked.query.flag("follow") {
         true => Some(live::Live::open(&records, &question, now).await?),
         false => None,
@@ -44,14 +45,14 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
         question.until = Some(now);
     }
     // What is wrong with it is told before anything else.
-    let first = Page::read(&records, question, BTreeSet::new()).await?;
-    let pages = stream::unfold(Some(Step::Read(first)), move |step| {
-        let records = records.clone();
+    let first = Page::read((&*records, &tenant), question, BTreeSet::new()).await?;
+    let pages = stream::unfold(Some(Step::Read(Box::new(first))), move |step| {
+        let (records, tenant) = (records.clone(), tenant.clone());
         async move {
             let page = match step? {
-                Step::Read(page) => page,
+                Step::Read(page) => *page,
                 Step::Ask(question, told) => {
-                    Page::read(&records, *question, told).await.unwrap_or_else(|error| Page::failed(&error))
+                    Page::read((&*records, &tenant), *question, told).await.unwrap_or_else(|error| Page::failed(&error))
                 }
             };
             let next = page.next.map(|next| Step::Ask(Box::new(next), page.told));
@@ -97,12 +98,22 @@ fn question(query: &Query, now: Timestamp) -> Result<Question, ApiError> {
 }
 
 /// Asks all nodes. Returns the lines, and what is to be told of nodes whose lines are missing.
-pub(super) async fn search(records: &dyn Records, question: &Question) -> Result<(Answer, Vec<String>), ApiError> {
+pub(super) async fn search(
+    from: (&dyn Records, &Arc<Tenant>),
+    question: &Question,
+) -> Result<(Answer, Vec<String>), ApiError> {
     let (limit, newest) = (question.limit, question.newest);
     let mut found = Answer::default();
     let asked = super::Question::Logs(question.clone());
-    let take = |answer| found = Answer::merge([std::mem::take(&mut found), answer], limit, newest);
-    let mut told = gather::all(records, &asked, (gather::read, Answer::extend), take).await?;
+    let mut merged = None;
+    let take = |answer, reservation| {
+        found = Answer::merge([std::mem::take(&mut found), answer], limit, newest);
+        // Merging drops most lines, so only what is left stays charged.
+        drop((reservation, merged.take()));
+        merged = Some(from.1.reserve(found.text_bytes())?);
+        Ok(())
+    };
+    let mut told = gather::all(from, &asked, (gather::read, Answer::extend), take).await?;
     if found.late {
         told.push("some logs were not read in time: ask for less time, or for fewer pods".to_owned());
     }
@@ -111,7 +122,7 @@ pub(super) async fn search(records: &dyn Records, question: &Question) -> Result
 
 /// What comes next of an answer.
 enum Step {
-    Read(Page),
+    Read(Box<Page>),
     Ask(Box<Question>, BTreeSet<String>),
 }
 
@@ -124,11 +135,11 @@ struct Page {
 
 impl Page {
     async fn read(
-        records: &Arc<dyn Records>,
+        from: (&dyn Records, &Arc<Tenant>),
         question: Question,
         mut told: BTreeSet<String>,
     ) -> Result<Self, ApiError> {
-        let (found, warnings) = search(&**records, &question).await?;
+        let (found, warnings) = search(from, &question).await?;
         let mut text = Vec::new();
         // Each is told once.
         warnings.into_iter().filter(|warning| told.insert(warning.clone())).for_each(|one| warn(&one, &mut text));
@@ -138,7 +149,7 @@ impl Page {
         let after =
             last.and_then(|line| line.time.parse::<Timestamp>().ok()?.checked_add(SignedDuration::from_nanos(1)).ok());
         let next = after.map(|after| Question { since: Some(after), ..question });
-        Ok(Self { text: text.into(), next, told })
+        Ok(Self { text: from.1.buffer(text)?, next, told })
     }
 }
 

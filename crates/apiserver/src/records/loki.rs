@@ -17,7 +17,6 @@ use super::{Asked, events, logs, readers, times};
 use crate::{
     http::{accept::Encoding, body::ReplyBody},
     render,
-    serve::plain,
     status::ApiError,
 };
 
@@ -29,43 +28,39 @@ const RANGE_DEFAULT: SignedDuration = SignedDuration::from_hours(1);
 
 /// Answers one of its paths.
 pub(super) async fn answer(asked: Asked<'_>, path: &[&str]) -> Result<Response<ReplyBody>, ApiError> {
-    let value = match path {
-        ["status", "buildinfo"] => json!({ "version": "3.0.0", "revision": "mesh" }),
-        ["index", "stats"] => stats(&asked).await?,
+    let query = asked.query.get("query").unwrap_or_default();
+    let encoded = |value: Value| Vec::from(render::encode(Encoding::Json, &value));
+    let body = match path {
+        ["status", "buildinfo"] => encoded(json!({ "version": "3.0.0", "revision": "mesh" })),
+        ["index", "stats"] => encoded(stats(&asked).await?),
         // Grafana's editor asks which fields parsers would find.
-        ["detected_fields"] => json!({ "fields": [] }),
-        ["detected_field", _, "values"] => json!({ "values": [] }),
-        _ => success(data(&asked, path).await?),
+        ["detected_fields"] => encoded(json!({ "fields": [] })),
+        ["detected_field", _, "values"] => encoded(json!({ "values": [] })),
+        ["query" | "query_range"] if !logql::is_of_numbers(query) => lines(&asked, query).await?,
+        ["query"] => numbers::instant(&asked, query).await?,
+        ["query_range"] => numbers::range(&asked, query).await?,
+        ["index", "volume"] => numbers::volume(&asked, query).await?,
+        ["index", "volume_range"] => numbers::volumes(&asked, query).await?,
+        ["labels" | "label"] => sources(&asked, "query").await?.encode(names),
+        ["label", name, "values"] => sources(&asked, "query").await?.encode(|all| values(&all, name)),
+        ["series"] => sources(&asked, "match[]").await?.encode(|all| json!(all)),
+        ["format_query"] => encoded(success((json!(query), Vec::new()))),
+        _ => return Err(ApiError::no_such_path()),
     };
-    Ok(plain(200, "application/json", ReplyBody::Full(render::encode(Encoding::Json, &value))))
+    asked.respond(200, "application/json", body)
 }
 
 /// What was found, and what is to be told of nodes that are missing in it.
 type Found = (Value, Vec<String>);
 
-async fn data(asked: &Asked<'_>, path: &[&str]) -> Result<Found, ApiError> {
-    let query = asked.query.get("query").unwrap_or_default();
-    let data = match path {
-        ["query" | "query_range"] if !logql::is_of_numbers(query) => return lines(asked, query).await,
-        ["query"] => return numbers::instant(asked, query).await,
-        ["query_range"] => return numbers::range(asked, query).await,
-        ["index", "volume"] => return numbers::volume(asked, query).await,
-        ["index", "volume_range"] => return numbers::volumes(asked, query).await,
-        ["labels" | "label"] => names(sources(asked, "query").await?.sources),
-        ["label", name, "values"] => values(&sources(asked, "query").await?.sources, name),
-        ["series"] => json!(sources(asked, "match[]").await?.sources),
-        ["format_query"] => json!(query),
-        _ => return Err(ApiError::no_such_path()),
-    };
-    Ok((data, Vec::new()))
-}
-
 /// Grafana shows warnings that are beside the data, and none within.
 fn success((data, told): Found) -> Value {
-    match told.is_empty() {
-        true => json!({ "status": "success", "data": data }),
-        false => json!({ "status": "success", "data": data, "warnings": told }),
+    let mut body = json!({ "status": "success" });
+    body["data"] = data;
+    if !told.is_empty() {
+        body["warnings"] = told.into();
     }
+    body
 }
 
 /// What a question is about, in the namespaces in which the user may read it.
@@ -86,12 +81,11 @@ impl Scope {
         let named = matchers.iter().filter(|one| one.label == "namespace" && one.operator == Operator::Is);
         let named: BTreeSet<String> = named.map(|one| one.value.clone()).filter(|name| !name.is_empty()).collect();
         let lines = readers::namespaces(asked, readers::LOGS, named.clone()).await;
-        let with_events = ::logs::events::are_meant(&matchers) || is_open && matchers.is_empty();
-        let question = |namespaces| Question {
-            namespaces,
+        let with_events = selects_events(asked, &matchers).await? || is_open && matchers.is_empty();
+        let question = |readable: readers::Readable| Question {
             matchers: matchers.clone(),
             filters: filters.clone(),
-            ..Question::default()
+            ..readable.question()
         };
         if !with_events {
             return Ok(Self { lines: Some(question(lines?)), events: None });
@@ -106,13 +100,15 @@ impl Scope {
     async fn search(&self, asked: &Asked<'_>, how: &Question) -> Result<(Answer, Vec<String>), ApiError> {
         let with = |scope: &Question| Question {
             namespaces: scope.namespaces.clone(),
+            created: scope.created.clone(),
             matchers: scope.matchers.clone(),
             filters: scope.filters.clone(),
             ..how.clone()
         };
         let (mut all, mut told) = (Vec::new(), Vec::new());
         if let Some(lines) = &self.lines {
-            let (found, warnings) = logs::search(&*asked.shared.archive.records()?, &with(lines)).await?;
+            let records = asked.shared.archive.records()?;
+            let (found, warnings) = logs::search((&*records, &asked.tenant), &with(lines)).await?;
             (all, told) = (vec![found], warnings);
         }
         if let Some(events) = &self.events {
@@ -124,6 +120,15 @@ impl Scope {
         told.dedup();
         Ok((Answer::merge(all, how.limit, how.newest), told))
     }
+}
+
+/// Whether matchers select the stream of events. Compiling a regex is too slow for a serving thread.
+async fn selects_events(asked: &Asked<'_>, matchers: &[Matcher]) -> Result<bool, ApiError> {
+    if !matchers.iter().any(|one| one.label == ::logs::events::JOB.0 && one.operator.is_regex()) {
+        return Ok(::logs::events::are_meant(matchers));
+    }
+    let matchers = matchers.to_vec();
+    asked.evaluate(move |_| ::logs::events::are_meant(&matchers)).await
 }
 
 /// The time that is asked about.
@@ -143,15 +148,20 @@ fn limit(asked: &Asked<'_>) -> Result<usize, ApiError> {
     Ok(limit.map_err(|_| ApiError::bad_request("limit: it is no number"))?.min(LINES_MAX))
 }
 
-async fn lines(asked: &Asked<'_>, query: &str) -> Result<Found, ApiError> {
+async fn lines(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
     let (matchers, filters) = logql::parse(query).map_err(|error| refused(&error))?;
     let limit = limit(asked)?;
     let newest = !asked.query.get("direction").is_some_and(|direction| direction.eq_ignore_ascii_case("forward"));
     let (since, until) = span(asked)?;
     let how = Question { limit, newest, since: Some(since), until: Some(until), ..Question::default() };
     let (found, told) = Scope::of(asked, matchers, filters, false).await?.search(asked, &how).await?;
-    let streams = streams(found, limit, newest);
-    Ok((json!({ "resultType": "streams", "result": streams, "stats": {} }), told))
+    let _lines = asked.tenant.reserve(found.text_bytes())?;
+    let encoding = asked.evaluate(move |_| {
+        let mut data = json!({ "resultType": "streams", "stats": {} });
+        data["result"] = streams(found, limit, newest).into();
+        Vec::from(render::encode(Encoding::Json, &success((data, told))))
+    });
+    encoding.await
 }
 
 /// Labels of a source, and of what it writes where.
@@ -182,6 +192,13 @@ fn streams(mut found: Answer, limit: usize, newest: bool) -> Vec<Value> {
 struct Sources {
     sources: BTreeSet<BTreeMap<String, String>>,
     bytes: u64,
+    warnings: BTreeSet<String>,
+}
+
+impl Sources {
+    fn encode(self, data: impl FnOnce(BTreeSet<BTreeMap<String, String>>) -> Value) -> Vec<u8> {
+        render::encode(Encoding::Json, &success((data(self.sources), self.warnings.into_iter().collect()))).into()
+    }
 }
 
 /// The labels of all who wrote, in the time that is given; of those that a query chooses, where there is one.
@@ -192,18 +209,28 @@ async fn sources(asked: &Asked<'_>, parameter: &str) -> Result<Sources, ApiError
     }
     let ((since, until), mut all) = (span(asked)?, Sources::default());
     let how = Question { only_sources: true, since: Some(since), until: Some(until), ..Question::default() };
+    let mut memory = asked.tenant.reserve(0)?;
     for query in queries {
         let (matchers, filters) = logql::parse(query).map_err(|error| refused(&error))?;
-        let (found, _) = Scope::of(asked, matchers, filters, true).await?.search(asked, &how).await?;
+        let (found, warnings) = Scope::of(asked, matchers, filters, true).await?.search(asked, &how).await?;
         all.bytes += found.bytes;
-        all.sources.extend(found.sources.iter().map(::logs::Source::all_labels));
+        all.warnings.extend(warnings);
+        if found.more {
+            all.warnings.insert("the list of event streams is incomplete: ask for less time".to_owned());
+        }
+        for labels in found.sources.iter().map(::logs::Source::all_labels) {
+            if !all.sources.contains(&labels) {
+                memory.grow(promql::labels_bytes(&labels))?;
+                all.sources.insert(labels);
+            }
+        }
     }
     Ok(all)
 }
 
 /// How much a query may have to read.
 async fn stats(asked: &Asked<'_>) -> Result<Value, ApiError> {
-    let Sources { sources, bytes } = sources(asked, "query").await?;
+    let Sources { sources, bytes, .. } = sources(asked, "query").await?;
     Ok(json!({ "streams": sources.len(), "chunks": sources.len(), "entries": 0, "bytes": bytes }))
 }
 

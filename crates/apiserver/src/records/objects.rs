@@ -4,89 +4,73 @@
 //! Who may list objects of a kind sees its figures, in the namespaces in which he may.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashMap},
     fmt::Write,
     io::Read,
+    sync::Arc,
 };
 
 use api::kinds::Kind;
-use auth::Attributes;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use http::Response;
+use promql::Budget;
 use state_metrics::{KINDS, Objects};
-use store::{Freshness, Record, View};
-use tokio::sync::{Semaphore, mpsc};
+use store::{Freshness, View};
 
-use super::{Asked, readers};
-use crate::{authz, http::body::ReplyBody, object, serve::plain, status::ApiError};
-
-/// Answers that are made at once; others wait.
-static ANSWERS: Semaphore = Semaphore::const_new(2);
+use super::{
+    Asked,
+    limits::Reservation,
+    readers::{self, Readable},
+};
+use crate::{http::body::ReplyBody, object, pipeline::User, serve::plain, state::ServerState, status::ApiError};
 
 /// Bytes of a family's text that gather before they are compressed: all figures of a name belong together, and an object has one of each.
 const OPEN_BYTES: usize = 64 << 10;
 
-/// Parts that wait to be sent.
-const WAITING_MAX: usize = 4;
-
-/// Where somebody may read objects of a kind; `None`: everywhere.
-type Namespaces = Option<BTreeSet<String>>;
-
-async fn readable(asked: &Asked<'_>, kind: &'static Kind) -> Result<Namespaces, ApiError> {
-    if kind.namespaced {
-        return readers::namespaces(asked, ["list", kind.group, kind.plural, ""], BTreeSet::new()).await;
-    }
-    let list = Attributes::resource(&asked.user, "list", kind.group, kind.plural, "", "");
-    authz::request(asked.shared, &list).await.map(|()| None)
-}
-
-/// Answers a request.
+/// Serves a scrape. The whole response is rendered and compressed first, so a client that reads slowly holds nothing
+/// but that memory, which is charged to its tenant.
 pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
-    let (mut told, mut refused) = (Vec::new(), None);
-    for objects in KINDS {
-        match readable(&asked, objects.kind).await {
-            Ok(namespaces) => told.push((objects, namespaces)),
-            Err(error) => refused = Some(error),
+    let (sight, mut reservation) = (Sight::of(&asked).await?, asked.tenant.reserve(0)?);
+    let rendering = asked.tenant.evaluate(asked.shared.config.request_timeout(), move |budget| {
+        let mut texts = Vec::new();
+        for objects in KINDS {
+            texts.extend(render(&sight, objects, budget, &mut reservation)?);
         }
-    }
-    if let (true, Some(refused)) = (told.is_empty(), refused) {
-        return Err(refused);
-    }
-    let place = ANSWERS.acquire().await.map_err(ApiError::internal)?;
-    let view = asked.shared.storage.read(Freshness::Any).await?;
-    let (parts, waiting) = mpsc::channel(WAITING_MAX);
-    tokio::task::spawn_blocking(move || {
-        let _place = place;
-        // A client that has gone wants no more.
-        told.iter()
-            .all(|(objects, namespaces)| write(&view, objects, namespaces, |part| parts.blocking_send(part).is_ok()))
+        Ok::<_, ApiError>((texts, reservation))
     });
-    let parts = stream::unfold(waiting, |mut waiting| async move { Some((waiting.recv().await?, waiting)) });
+    let (texts, reservation) = rendering.await??;
+    let parts = stream::iter(texts.into_iter().flat_map(Text::parts)).map(move |part| {
+        let _held = &reservation;
+        part
+    });
     let body = ReplyBody::Stream(parts.take_until(asked.lease.ended().boxed()).boxed());
     Ok(plain(200, "text/plain; version=0.0.4; charset=utf-8", body))
 }
 
-fn records<'a>(view: &'a View, prefixes: &'a [store::Key]) -> impl Iterator<Item = &'a Record> {
-    prefixes.iter().flat_map(|prefix| view.range(prefix, None)).map(|record| &**record)
-}
-
-/// Writes all figures of a kind; tells whether anybody still listens.
-fn write(view: &View, objects: &Objects, namespaces: &Namespaces, mut send: impl FnMut(Bytes) -> bool) -> bool {
-    let prefixes: Vec<store::Key> = match namespaces {
+/// Renders the metric families of one kind, for the objects that the user may list.
+fn render(sight: &Sight, objects: &Objects, budget: &Budget, memory: &mut Reservation) -> Result<Vec<Text>, ApiError> {
+    let prefixes: Vec<store::Key> = match sight.namespaces(objects.kind) {
         None => vec![object::prefix(objects.kind, "")],
         Some(all) => all.iter().map(|namespace| object::prefix(objects.kind, namespace)).collect(),
     };
     let families: Vec<_> = objects.families().collect();
     let mut texts: Vec<Text> = families.iter().map(|_| Text::default()).collect();
-    for record in records(view, &prefixes) {
-        let object = object::served(objects.kind, record);
-        objects.tell(&object, |place, labels, value| texts[place].push(families[place].name, labels, value));
+    for record in prefixes.iter().flat_map(|prefix| sight.view.range(prefix, None)) {
+        budget.poll().map_err(|_| ApiError::timeout())?;
+        let mut compressed = 0;
+        objects.tell(&object::served(objects.kind, record), |index, labels, value| {
+            let (family, text) = (families[index], &mut texts[index]);
+            if text.is_empty() {
+                let kind = if family.is_counter() { "counter" } else { "gauge" };
+                text.open = format!("# TYPE {} {kind}\n", family.name);
+            }
+            compressed += text.push(family.name, labels, value);
+        });
+        memory.grow(compressed)?;
     }
-    families.iter().zip(texts).filter(|(_, text)| !text.is_empty()).all(|(family, text)| {
-        let kind = if family.is_counter() { "counter" } else { "gauge" };
-        send(format!("# TYPE {} {kind}\n", family.name).into()) && text.parts().all(&mut send)
-    })
+    memory.grow(texts.iter().map(|text| text.open.capacity()).sum())?;
+    Ok(texts)
 }
 
 /// The lines of one family.
@@ -97,7 +81,8 @@ struct Text {
 }
 
 impl Text {
-    fn push(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
+    /// Appends a sample. Returns the size of the compressed part that this completed, or 0.
+    fn push(&mut self, name: &str, labels: &[(&str, &str)], value: f64) -> usize {
         self.open.push_str(name);
         for (at, (label, value)) in labels.iter().enumerate() {
             self.open.push_str(if at == 0 { "{" } else { "," });
@@ -115,11 +100,15 @@ impl Text {
         }
         // Into memory: there is nothing that could fail.
         let _ = writeln!(self.open, "{} {value}", if labels.is_empty() { "" } else { "}" });
-        if self.open.len() > OPEN_BYTES {
-            // The same names over and over shrink to a twentieth.
-            self.packed.push(zstd::stream::encode_all(self.open.as_bytes(), 1).unwrap_or_default());
-            self.open.clear();
+        if self.open.len() <= OPEN_BYTES {
+            return 0;
         }
+        // The same names over and over shrink to a twentieth.
+        let packed = zstd::stream::encode_all(self.open.as_bytes(), 1).unwrap_or_default();
+        let size = packed.capacity();
+        self.packed.push(packed);
+        self.open.clear();
+        size
     }
 
     fn is_empty(&self) -> bool {
@@ -136,30 +125,46 @@ impl Text {
     }
 }
 
-/// Which figures of objects the user may see, by their names; those of nodes' accounts are none of them.
-pub(super) struct Sight(BTreeMap<String, Option<Namespaces>>);
+/// Decides which object metrics a user may see. Its checks scan namespaces, so use it off the serving threads.
+pub(super) struct Sight {
+    shared: Arc<ServerState>,
+    user: Arc<User>,
+    view: View,
+    /// The kind that each metric name describes, if any.
+    kinds: HashMap<String, Option<&'static Kind>>,
+    /// By the kind's plural name.
+    readable: BTreeMap<&'static str, Readable>,
+}
 
 impl Sight {
-    /// For figures of these names.
-    pub(super) async fn of(asked: &Asked<'_>, names: BTreeSet<String>) -> Self {
-        let (mut all, mut kinds) = (BTreeMap::new(), BTreeMap::new());
-        for name in names {
-            let Some(objects) = state_metrics::of(&name) else { continue };
-            let plural = objects.kind.plural;
-            if !kinds.contains_key(plural) {
-                kinds.insert(plural, readable(asked, objects.kind).await.ok());
-            }
-            all.insert(name, kinds[plural].clone());
-        }
-        Self(all)
+    pub(super) async fn of(asked: &Asked<'_>) -> Result<Self, ApiError> {
+        let view = asked.shared.storage.read(Freshness::Any).await?;
+        let (shared, user) = (asked.shared.clone(), asked.user.clone());
+        Ok(Self { shared, user, view, kinds: HashMap::new(), readable: BTreeMap::new() })
     }
 
-    /// Whether he may see one.
-    pub(super) fn takes(&self, labels: &promql::Labels) -> bool {
-        match labels.get(promql::NAME).and_then(|name| self.0.get(name)) {
-            None | Some(Some(None)) => true,
-            Some(None) => false,
-            Some(Some(Some(all))) => labels.get("namespace").is_some_and(|namespace| all.contains(namespace)),
+    /// The namespaces in which the user may list a kind; `None` means all.
+    fn namespaces(&self, kind: &'static Kind) -> Option<BTreeSet<String>> {
+        let right = ["list", kind.group, kind.plural, ""];
+        match (readers::is_cluster_wide(&self.shared, &self.user, right), kind.namespaced) {
+            (true, _) => None,
+            (false, true) => Some(readers::allowed(&self.shared, &self.view, &self.user, right).collect()),
+            (false, false) => Some(BTreeSet::new()),
+        }
+    }
+
+    /// The time from which the user may see a series, in Unix milliseconds; `None` if the user may not see it at all.
+    pub(super) fn visible_since(&mut self, labels: &promql::Labels) -> Option<i64> {
+        let name = labels.get(promql::NAME).cloned().unwrap_or_default();
+        let kind = *self.kinds.entry(name).or_insert_with_key(|name| state_metrics::of(name).map(|one| one.kind));
+        let Some(kind) = kind else { return Some(i64::MIN) };
+        if !self.readable.contains_key(kind.plural) {
+            let readable = self.namespaces(kind).map(|names| Readable::only(&self.view, names));
+            self.readable.insert(kind.plural, readable.unwrap_or_default());
+        }
+        match &self.readable[kind.plural] {
+            Readable { namespaces: None, .. } => Some(i64::MIN),
+            Readable { created, .. } => Some(created.get(labels.get("namespace")?)?.time.as_millisecond()),
         }
     }
 }
@@ -176,7 +181,7 @@ mod tests {
         let told = |text: Text| text.parts().flat_map(|part| part.to_vec()).collect::<Vec<u8>>();
         assert_eq!(String::from_utf8(told(text)).expect("text"), "a{b=\"x\\\"y\\\\z\\n\",c=\"\"} 1.5\na 1000000000\n");
         let (mut long, lines) = (Text::default(), 20_000);
-        (0..lines).for_each(|number| long.push("a", &[("pod", &number.to_string())], 0.0));
+        (0..lines).for_each(|number| _ = long.push("a", &[("pod", &number.to_string())], 0.0));
         assert!(long.packed.len() > 2 && long.packed.iter().map(Vec::len).sum::<usize>() < 100_000);
         let told = String::from_utf8(told(long)).expect("text");
         assert_eq!((told.lines().count(), told.lines().last()), (lines, Some("a{pod=\"19999\"} 0")));

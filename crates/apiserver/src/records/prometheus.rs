@@ -3,27 +3,29 @@
 //!
 //! Who may read what `kubectl top` shows may read how it was: pods of a namespace, or nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use auth::Attributes;
-use history::Block;
+use api::matcher::Matcher;
+use history::Choice;
 use http::Response;
 use jiff::{SignedDuration, Timestamp};
-use promql::{Grid, Labels, NAME, Need, Query, QueryError, Row, Series, Value as Figures};
+use promql::{Grid, Labels, NAME, Need, Query, QueryError};
 use serde_json::{Value, json};
 
-use super::{Asked, Question, RecordsError, gather, objects::Sight, readers, rules, times};
+use super::{
+    Asked, Question,
+    encode::{self, QueryKind},
+    gather::{self, Encoded},
+    objects::Sight,
+    readers::{self, Readable},
+    rules, samples, times,
+};
 use crate::{
     authz,
     http::{accept::Encoding, body::ReplyBody},
     render,
-    serve::plain,
     status::ApiError,
 };
-
-/// What `kubectl top` needs, of pods and of nodes.
-const PODS: readers::Right = ["list", "metrics.k8s.io", "pods", ""];
-const NODES: &str = "nodes";
 
 /// Steps of a range; Prometheus' own.
 const STEPS_MAX: i64 = 11_000;
@@ -41,6 +43,8 @@ impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         match error.code() {
             400 => Self::Told(400, "bad_data", error.to_string()),
+            422 => Self::Told(422, "execution", error.to_string()),
+            504 => Self::Told(503, "timeout", error.to_string()),
             _ => Self::Api(error),
         }
     }
@@ -50,96 +54,57 @@ impl From<QueryError> for Failure {
     fn from(error: QueryError) -> Self {
         match error {
             QueryError::Parse(_) | QueryError::Unsupported(_) => Self::Told(400, "bad_data", error.to_string()),
-            QueryError::Failed(_) | QueryError::TooMuch => Self::Told(422, "execution", error.to_string()),
+            QueryError::Failed(_) | QueryError::TooMuch | QueryError::TooLarge => {
+                Self::Told(422, "execution", error.to_string())
+            }
+            QueryError::Cancelled => Self::Told(503, "canceled", error.to_string()),
         }
     }
 }
 
 /// Answers one of its paths.
 pub(super) async fn answer(asked: Asked<'_>, path: &[&str]) -> Result<Response<ReplyBody>, ApiError> {
-    let answered = match path {
-        ["query"] => instant(&asked).await,
-        ["query_range"] => range(&asked).await,
-        ["series"] => labels(&asked).await.map(|(all, told)| (json!(all), told)),
-        ["labels"] => labels(&asked)
-            .await
-            .map(|(all, told)| (json!(all.into_iter().flat_map(Labels::into_keys).collect::<BTreeSet<_>>()), told)),
-        ["label", name, "values"] => labels(&asked).await.map(|(all, told)| {
-            (json!(all.iter().filter_map(|labels| labels.get(*name)).collect::<BTreeSet<_>>()), told)
-        }),
-        ["metadata"] => labels(&asked).await.map(|(all, told)| (metadata(&all), told)),
+    let result = match path {
+        ["query"] => run(&asked, QueryKind::Instant).await,
+        ["query_range"] => run(&asked, QueryKind::Range).await,
+        ["series"] => labels(&asked, |all| json!(all)).await,
+        ["labels"] => labels(&asked, |all| json!(all.iter().flat_map(Labels::keys).collect::<BTreeSet<_>>())).await,
+        ["label", name, "values"] => {
+            let name = (*name).to_owned();
+            labels(&asked, move |all| json!(all.iter().filter_map(|labels| labels.get(&name)).collect::<BTreeSet<_>>()))
+                .await
+        }
+        ["metadata"] => labels(&asked, metadata).await,
         // Asked for by who sets up a data source: alerts are Prometheus' own work, and nobody traces here.
-        ["query_exemplars"] => Ok((json!([]), Vec::new())),
-        ["rules"] => Ok((json!({ "groups": [] }), Vec::new())),
-        ["alerts"] => Ok((json!({ "alerts": [] }), Vec::new())),
-        ["format_query"] => query(&asked).map(|_| (json!(asked.query.get("query")), Vec::new())),
+        ["query_exemplars"] => Ok(success(json!([]), &[])),
+        ["rules"] => Ok(success(json!({ "groups": [] }), &[])),
+        ["alerts"] => Ok(success(json!({ "alerts": [] }), &[])),
+        ["format_query"] => {
+            let text = asked.query.get("query").unwrap_or_default();
+            Query::parse(text).map(|_| success(json!(text), &[])).map_err(Failure::from)
+        }
         // What Grafana needs to know of what is served.
-        ["status", "buildinfo"] => Ok((json!({ "version": "3.0.0", "revision": "mesh", "goVersion": "" }), Vec::new())),
+        ["status", "buildinfo"] => Ok(success(json!({ "version": "3.0.0", "revision": "mesh", "goVersion": "" }), &[])),
         _ => return Err(ApiError::no_such_path()),
     };
-    let (code, value) = match answered {
-        Ok((data, told)) if told.is_empty() => (200, json!({ "status": "success", "data": data })),
-        Ok((data, told)) => (200, json!({ "status": "success", "data": data, "warnings": told })),
-        Err(Failure::Told(code, kind, why)) => (code, json!({ "status": "error", "errorType": kind, "error": why })),
+    let (code, body) = match result {
+        Ok(body) => (200, body),
+        Err(Failure::Told(code, kind, why)) => (
+            code,
+            render::encode(Encoding::Json, &json!({ "status": "error", "errorType": kind, "error": why })).into(),
+        ),
         Err(Failure::Api(error)) => return Err(error),
     };
-    Ok(plain(code, "application/json", ReplyBody::Full(render::encode(Encoding::Json, &value))))
+    asked.respond(code, "application/json", body)
 }
 
-type Answered = Result<(Value, Vec<String>), Failure>;
-
-fn query(asked: &Asked<'_>) -> Result<Query, Failure> {
-    Ok(Query::parse(asked.query.get("query").unwrap_or_default())?)
-}
-
-async fn instant(asked: &Asked<'_>) -> Answered {
-    let now = clock::now();
-    let at = times::time(&asked.query, "time", now)?.unwrap_or(now);
-    let grid = Grid { start: at.as_millisecond(), step: 1, count: 1 };
-    let (found, told) = run(asked, query(asked)?, grid).await?;
-    Ok((instantly(found, grid), told))
-}
-
-/// An answer for one moment.
-pub(super) fn instantly(found: Figures, grid: Grid) -> Value {
-    let at = seconds(grid.start);
-    let (kind, result) = match found {
-        Figures::Scalar(values) => ("scalar", json!([at, values.first().map(|value| text(*value))])),
-        Figures::Text(text) => ("string", json!([at, text])),
-        Figures::Vector(rows) => {
-            let one = |row: Row| Some(json!({ "metric": row.labels, "value": [at, text(row.values[0]?)] }));
-            ("vector", rows.into_iter().filter_map(one).collect())
-        }
-        Figures::Points(all) => {
-            let points = |one: &Series| -> Vec<Value> {
-                one.points.iter().filter_map(|(at, value)| Some(json!([seconds(*at), text((*value)?)]))).collect()
-            };
-            ("matrix", all.iter().map(|one| json!({ "metric": one.labels, "values": points(one) })).collect())
-        }
-    };
-    json!({ "resultType": kind, "result": result })
-}
-
-async fn range(asked: &Asked<'_>) -> Answered {
-    let grid = grid(asked)?;
-    let (found, told) = run(asked, query(asked)?, grid).await?;
-    Ok((over_time(found, grid), told))
-}
-
-/// An answer for a range.
-pub(super) fn over_time(found: Figures, grid: Grid) -> Value {
-    let times: Vec<Value> = grid.times().map(seconds).collect();
-    let mut rows = match found {
-        Figures::Vector(rows) => rows,
-        Figures::Scalar(values) => vec![Row { labels: Labels::new(), values: values.into_iter().map(Some).collect() }],
-        _ => Vec::new(),
-    };
-    rows.sort_by(|one, other| one.labels.cmp(&other.labels));
-    let result = rows.into_iter().map(|row| {
-        let values = times.iter().zip(row.values).filter_map(|(at, value)| Some(json!([at, text(value?)])));
-        json!({ "metric": row.labels, "values": values.collect::<Vec<_>>() })
-    });
-    json!({ "resultType": "matrix", "result": result.collect::<Vec<_>>() })
+fn success(data: Value, warnings: &[String]) -> Vec<u8> {
+    let mut body = json!({ "status": "success" });
+    body["data"] = data;
+    if !warnings.is_empty() {
+        body["warnings"] = json!(warnings);
+    }
+    render::encode(Encoding::Json, &body).into()
 }
 
 /// The steps that are asked for.
@@ -167,132 +132,105 @@ fn grid(asked: &Asked<'_>) -> Result<Grid, Failure> {
     Ok(Grid { start, step, count: usize::try_from(count).unwrap_or_default() })
 }
 
-/// Gets what a query needs from all nodes, and works it out.
-async fn run(asked: &Asked<'_>, query: Query, grid: Grid) -> Result<(Figures, Vec<String>), Failure> {
-    let query = rules::resolve(asked, query).await?;
-    let needs = query.needs(grid);
-    // Who may read nothing has nothing worked out either.
-    let question = question(asked, &needs, grid).await?;
-    if needs.is_empty() {
-        return Ok((query.run(grid, &[])?, Vec::new()));
-    }
-    let mut all: BTreeMap<Labels, Series> = BTreeMap::new();
-    let told = ask(asked, question, Block::extend, |block| add(block, &mut all)).await?;
-    let names = all.keys().filter_map(|labels| labels.get(NAME).cloned()).collect();
-    let sight = Sight::of(asked, names).await;
-    let figures: Vec<Series> = all.into_values().filter(|one| sight.takes(&one.labels)).collect();
-    let running = tokio::task::spawn_blocking(move || query.run(grid, &figures));
-    Ok((running.await.map_err(ApiError::internal)??, told))
+/// Plans a query, fetches its samples from all nodes and evaluates it.
+async fn run(asked: &Asked<'_>, kind: QueryKind) -> Result<Vec<u8>, Failure> {
+    let grid = match kind {
+        QueryKind::Range => grid(asked)?,
+        QueryKind::Instant => {
+            let now = clock::now();
+            Grid { start: times::time(&asked.query, "time", now)?.unwrap_or(now).as_millisecond(), step: 1, count: 1 }
+        }
+    };
+    let (text, permitted) = (asked.query.get("query").unwrap_or_default().to_owned(), permitted(asked).await?);
+    let store = rules::Store::of(asked, permitted.namespaces.clone()).await?;
+    let planning = asked.evaluate(move |budget| {
+        let mut query = Query::parse(&text)?;
+        let warnings = store.expand(&mut query, budget)?;
+        let question = question(permitted, query.needs(grid), grid)?;
+        Ok::<_, QueryError>((query, question, warnings, budget.held()))
+    });
+    let (query, question, mut warnings, plan_bytes) = planning.await??;
+    let _plan = asked.tenant.reserve(plan_bytes)?;
+    let mut encoded = fetch(asked, question).await?;
+    let mut sight = Sight::of(asked).await?;
+    let evaluating = asked.evaluate(move |budget| {
+        let series = samples::load(&mut encoded, &mut sight, budget)?;
+        let (value, failed_rules) = query.run(grid, &series, budget)?;
+        drop(series);
+        budget.release_to(value.bytes());
+        warnings.extend(failed_rules.into_iter().chain(encoded.warnings));
+        encode::response(value, (kind, grid), &warnings, budget)
+    });
+    Ok(evaluating.await??)
 }
 
-/// What nodes are asked, for one who may read it.
-async fn question(asked: &Asked<'_>, needs: &[Need], grid: Grid) -> Result<history::Question, Failure> {
+/// A query to the nodes that selects nothing yet, restricted to what the user may read.
+async fn permitted(asked: &Asked<'_>) -> Result<history::Question, ApiError> {
+    let of_nodes = authz::request(asked.shared, &readers::within(&asked.user, readers::NODE_METRICS, "")).await;
+    let Readable { namespaces, created } = match readers::namespaces(asked, readers::POD_METRICS, BTreeSet::new()).await
+    {
+        Err(_) if of_nodes.is_ok() => Readable { namespaces: Some(BTreeSet::new()), ..Readable::default() },
+        readable => readable?,
+    };
+    let created = created.into_iter().map(|(name, created)| (name, created.time.as_millisecond())).collect();
+    Ok(history::Question { namespaces, created, without_nodes: of_nodes.is_err(), ..history::Question::default() })
+}
+
+/// Adds what a query needs. Compiles its selectors once, so that an invalid query never reaches the nodes.
+fn question(permitted: history::Question, needs: Vec<Need>, grid: Grid) -> Result<history::Question, QueryError> {
     let window = needs.iter().map(|need| need.window).collect::<Option<Vec<_>>>();
     let window = window.and_then(|all| all.into_iter().max());
-    let of_nodes = Attributes::resource(&asked.user, PODS[0], PODS[1], NODES, "", "");
-    let of_nodes = authz::request(asked.shared, &of_nodes).await;
-    let namespaces = match readers::namespaces(asked, PODS, BTreeSet::new()).await {
-        Ok(namespaces) => namespaces,
-        Err(_) if of_nodes.is_ok() => Some(BTreeSet::new()),
-        Err(refused) => return Err(refused.into()),
-    };
-    Ok(history::Question {
-        any_of: needs.iter().map(|need| need.matchers.clone()).collect(),
+    let question = history::Question {
         from: needs.iter().map(|need| need.from).min().unwrap_or_default(),
         to: needs.iter().map(|need| need.to).max().unwrap_or_default(),
+        any_of: needs.into_iter().map(|need| need.matchers).collect::<BTreeSet<Vec<Matcher>>>().into_iter().collect(),
         // Only what is near a step, where that is all that is looked at.
         step: window.map_or(0, |_| grid.step),
         window: window.unwrap_or_default(),
-        only_labels: false,
-        namespaces,
-        without_nodes: of_nodes.is_err(),
-    })
+        ..permitted
+    };
+    Choice::new(&question)?;
+    Ok(question)
 }
 
-async fn ask(
-    asked: &Asked<'_>,
-    question: history::Question,
-    extend: fn(&mut Block, Block),
-    take: impl FnMut(Block),
-) -> Result<Vec<String>, Failure> {
+async fn fetch(asked: &Asked<'_>, question: history::Question) -> Result<Encoded, ApiError> {
+    if question.any_of.is_empty() {
+        return Ok(Encoded::default());
+    }
     let records = asked.shared.archive.records()?;
-    Ok(gather::all(&*records, &Question::Figures(question), (read, extend), take).await?)
+    gather::encoded((&*records, &asked.tenant), &Question::Figures(question)).await
 }
 
-fn read(part: &[u8]) -> Result<Block, RecordsError> {
-    Block::decode(part, None).map(|(block, _)| block).map_err(|error| RecordsError::Failed(error.to_string()))
-}
-
-/// A value and its time; `None` where there was none any more.
-type Point = (i64, Option<f64>);
-
-/// How long after a figure ended on one node another may go on with it: who leads tells of the cluster's objects, and that may change.
-const HANDOVER: i64 = 65_000;
-
-/// Adds a node's figures. Where one ended, that is a point too: it does not count for some minutes more.
-fn add(block: Block, all: &mut BTreeMap<Labels, Series>) {
-    let Block { ticks, runs } = block;
-    let mut own: BTreeMap<Labels, Vec<Point>> = BTreeMap::new();
-    for run in runs {
-        let known = own.entry(run.labels.into_iter().collect()).or_default();
-        let end = ticks.get(run.first + run.values.len()).map(|at| (*at, None));
-        let points = ticks[run.first..].iter().copied().zip(run.values.into_iter().map(Some));
-        for point in points.chain(end) {
-            match known.last_mut() {
-                // It went on at once, after all.
-                Some(last) if last.0 == point.0 && last.1.is_none() => *last = point,
-                Some(last) if last.0 >= point.0 => {}
-                _ => known.push(point),
-            }
-        }
-    }
-    for (labels, points) in own {
-        let series = all.entry(labels.clone()).or_insert_with(|| Series { labels, points: Vec::new() });
-        join(&mut series.points, points);
-    }
-}
-
-/// Puts together what several nodes told of one figure.
-fn join(known: &mut Vec<Point>, other: Vec<Point>) {
-    if known.is_empty() {
-        return *known = other;
-    }
-    known.extend(other);
-    known.sort_by_key(|(at, value)| (*at, value.is_none()));
-    known.dedup_by_key(|(at, _)| *at);
-    let next: Vec<Option<i64>> = known.iter().skip(1).map(|(at, value)| value.map(|_| *at)).chain([None]).collect();
-    let mut next = next.into_iter();
-    known.retain(|(at, value)| {
-        let next = next.next().flatten();
-        value.is_some() || next.is_none_or(|next| next - at > HANDOVER)
-    });
-}
-
-/// Which figures there are, of those that `match[]` chooses.
-async fn labels(asked: &Asked<'_>) -> Result<(BTreeSet<Labels>, Vec<String>), Failure> {
+/// Finds the series that `match[]` selects, and responds with what `data` makes of their labels.
+async fn labels(
+    asked: &Asked<'_>,
+    data: impl FnOnce(&BTreeSet<Labels>) -> Value + Send + 'static,
+) -> Result<Vec<u8>, Failure> {
     let now = clock::now();
     let time = |name: &str, or: Timestamp| {
         times::time(&asked.query, name, now).map(|time| time.unwrap_or(or).as_millisecond())
     };
     let (from, to) = (time("start", now.saturating_sub(LABELS_RANGE).unwrap_or(now))?, time("end", now)?);
-    let mut needs = Vec::new();
-    for selector in asked.query.all("match[]") {
-        let found = Query::parse(selector)?.needs(Grid { start: to, step: 1, count: 1 });
-        needs.extend(found);
-    }
-    if needs.is_empty() {
-        needs.push(Need { matchers: Vec::new(), from, to, window: None });
-    }
-    let grid = Grid { start: from, step: 1, count: 1 };
-    let question =
-        history::Question { from, to, step: 0, window: 0, only_labels: true, ..question(asked, &needs, grid).await? };
-    let mut all = BTreeSet::new();
-    let extend = |whole: &mut Block, part: Block| whole.runs.extend(part.runs);
-    let take = |block: Block| all.extend(block.runs.into_iter().map(|run| run.labels.into_iter().collect::<Labels>()));
-    let told = ask(asked, question, extend, take).await?;
-    let sight = Sight::of(asked, all.iter().filter_map(|labels| labels.get(NAME).cloned()).collect()).await;
-    all.retain(|labels| sight.takes(labels));
-    Ok((all, told))
+    let selectors: Vec<String> = asked.query.all("match[]").map(str::to_owned).collect();
+    let permitted = permitted(asked).await?;
+    let planning = asked.evaluate(move |_| {
+        let (grid, mut needs) = (Grid { start: to, step: 1, count: 1 }, Vec::new());
+        for selector in selectors {
+            needs.extend(Query::parse(&selector)?.needs(grid));
+        }
+        if needs.is_empty() {
+            needs.push(Need { matchers: Vec::new(), from, to, window: None });
+        }
+        question(permitted, needs, grid)
+    });
+    let question = history::Question { from, to, step: 0, window: 0, only_labels: true, ..planning.await?? };
+    let mut encoded = fetch(asked, question).await?;
+    let mut sight = Sight::of(asked).await?;
+    let listing = asked.evaluate(move |budget| {
+        let all = samples::label_sets(&mut encoded, &mut sight, budget)?;
+        Ok::<_, QueryError>(success(data(&all), &encoded.warnings))
+    });
+    Ok(listing.await??)
 }
 
 /// Kinds of figures, as their names tell them.
@@ -301,68 +239,4 @@ fn metadata(all: &BTreeSet<Labels>) -> Value {
     let kind = |name: &str| if name.ends_with("_total") { "counter" } else { "gauge" };
     let told = |name: &String| (name.clone(), json!([{ "type": kind(name), "help": "", "unit": "" }]));
     Value::Object(names.into_iter().map(told).collect())
-}
-
-/// Milliseconds as seconds.
-fn seconds(at: i64) -> Value {
-    if at % 1000 == 0 { json!(at / 1000) } else { json!(at as f64 / 1000.0) }
-}
-
-/// A number as Go writes it.
-fn text(value: f64) -> String {
-    match value {
-        f64::INFINITY => "+Inf".to_owned(),
-        f64::NEG_INFINITY => "-Inf".to_owned(),
-        value => value.to_string(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use history::Run;
-
-    use super::*;
-
-    #[test]
-    fn a_figure_that_ended_says_so() {
-        let labels = || vec![("a".to_owned(), "b".to_owned())];
-        let run = |first, values: &[f64]| Run { labels: labels(), first, values: values.to_vec() };
-        let check = |runs: Vec<Run>, expect: &[(i64, Option<f64>)]| {
-            let mut all = BTreeMap::new();
-            add(Block { ticks: vec![1, 2, 3, 4], runs }, &mut all);
-            assert_eq!(all.values().next().expect("a series").points, expect);
-        };
-        check(vec![run(0, &[1.0, 2.0])], &[(1, Some(1.0)), (2, Some(2.0)), (3, None)]);
-        check(vec![run(0, &[1.0]), run(3, &[4.0])], &[(1, Some(1.0)), (2, None), (4, Some(4.0))]);
-        check(
-            vec![run(0, &[1.0]), run(1, &[2.0, 3.0, 4.0])],
-            &[(1, Some(1.0)), (2, Some(2.0)), (3, Some(3.0)), (4, Some(4.0))],
-        );
-    }
-
-    #[test]
-    fn a_figure_may_go_on_at_another_node() {
-        let labels = || vec![("a".to_owned(), "b".to_owned())];
-        let mut all = BTreeMap::new();
-        let mut tell = |ticks: &[i64], values: &[f64]| {
-            let runs = vec![Run { labels: labels(), first: 0, values: values.to_vec() }];
-            add(Block { ticks: ticks.to_vec(), runs }, &mut all);
-        };
-        tell(&[70_000, 100_000], &[3.0, 4.0]);
-        tell(&[0, 30_000, 60_000], &[1.0, 2.0]);
-        tell(&[300_000], &[5.0]);
-        let expect = [(0, 1.0), (30_000, 2.0), (70_000, 3.0), (100_000, 4.0), (300_000, 5.0)]
-            .map(|(at, value)| (at, Some(value)));
-        assert_eq!(all.values().next().expect("a series").points, expect);
-    }
-
-    #[test]
-    fn numbers_are_written_as_go_does() {
-        let check = |value: f64, expect: &str| assert_eq!(text(value), expect);
-        check(1.0, "1");
-        check(0.1, "0.1");
-        check(f64::NAN, "NaN");
-        check(f64::NEG_INFINITY, "-Inf");
-        assert_eq!([seconds(1000), seconds(1500)], [json!(1), json!(1.5)]);
-    }
 }

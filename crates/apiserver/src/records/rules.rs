@@ -1,18 +1,24 @@
-//! Recording rules, in Prometheus' own form: what the ConfigMap `prometheus-rules` of `kube-system` has, a file under each key, and the
-//! PrometheusRules of the cluster, where that kind is defined. Main function: [`resolve`].
+//! Reads recording rules from the ConfigMap `kube-system/prometheus-rules`, which has a rule file under each key, and from
+//! PrometheusRule objects. Main type: [`Store`].
 //!
-//! Nothing is recorded: a name that rules give is worked out when somebody asks for it, with his own rights.
+//! Nothing is recorded: a rule is evaluated when a query uses its name, with the permissions of that query's user. The rules of
+//! `kube-system`, and of namespaces with the label [`CLUSTER_WIDE`], apply to the whole cluster. All others are confined to their
+//! namespace.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use api::kinds::{Kind, config_map::CONFIG_MAP};
+use api::kinds::{Kind, config_map::CONFIG_MAP, namespace::NAMESPACE};
 use parking_lot::Mutex;
-use promql::{Query, QueryError, Rule};
+use promql::{Budget, Query, QueryError, Rule, labels_bytes};
 use serde_json::Value;
-use store::{Freshness, Key, Record, Revision};
+use store::{Freshness, Key, Record, Revision, View};
 
 use super::Asked;
-use crate::object;
+use crate::{object, state::ServerState, status::ApiError};
 
 /// Where files of rules are.
 const FILES: (&str, &str) = ("kube-system", "prometheus-rules");
@@ -20,47 +26,125 @@ const FILES: (&str, &str) = ("kube-system", "prometheus-rules");
 /// What the operator of Prometheus calls its objects: group and kind.
 const OBJECTS: (&str, &str) = ("monitoring.coreos.com", "PrometheusRule");
 
+/// The Namespace label that makes a namespace's rules cluster-wide. The `admin` and `edit` roles cannot set it.
+const CLUSTER_WIDE: (&str, &str) = ("mesh.dev/cluster-rules", "true");
+
 /// Rules by the names that they record.
 type Rules = BTreeMap<String, Vec<Rule>>;
 
-/// Which records were read, and what they say.
-type Seen = (Vec<(Key, Revision)>, Arc<Rules>);
+/// Objects that hold rules.
+type Objects<'a> = Vec<(&'static Kind, &'a Arc<Record>)>;
 
-/// What was read last.
+/// The versions of the objects that were read, and their rules.
+type Cached = (Vec<(Key, Revision)>, Arc<Rules>);
+
+/// The cluster-wide rules that were read last. Tenants' rules are not cached, because their total size has no bound.
 #[derive(Debug, Default)]
-pub(super) struct Known(Mutex<Seen>);
+pub(super) struct Cache(Mutex<Cached>);
 
-/// Puts what rules say in the place of their names.
-pub(super) async fn resolve(asked: &Asked<'_>, query: Query) -> Result<Query, QueryError> {
-    if !query.has_recorded_names() {
-        return Ok(query);
-    }
-    let rules = rules(asked).await;
-    query.with_rules(&|name| rules.get(name).cloned().unwrap_or_default())
+/// The rules that one user's query can use.
+pub(super) struct Store {
+    shared: Arc<ServerState>,
+    view: View,
+    /// The namespaces whose metrics the user may read; `None` means all.
+    readable: Option<BTreeSet<String>>,
 }
 
-async fn rules(asked: &Asked<'_>) -> Arc<Rules> {
-    let Ok(view) = asked.shared.storage.read(Freshness::Any).await else { return Arc::default() };
-    let catalog = asked.shared.catalogs.now().catalog.clone();
-    let defined = catalog.kinds().find(|kind| (kind.group, kind.kind) == OBJECTS);
-    let prefix = defined.map(|kind| object::prefix(kind, ""));
-    let file = view.get(&object::key(&CONFIG_MAP, FILES.0, FILES.1)).map(|record| (&CONFIG_MAP, record));
-    let objects =
-        prefix.iter().flat_map(|prefix| view.range(prefix, None)).filter_map(|record| Some((defined?, record)));
-    let all: Vec<(&'static Kind, &Arc<Record>)> = file.into_iter().chain(objects).collect();
-    let versions: Vec<(Key, Revision)> = all.iter().map(|(_, record)| (record.key.clone(), record.modified)).collect();
-    let mut known = asked.shared.archive.rules.0.lock();
-    if known.0 != versions {
-        let mut rules = Rules::new();
-        all.iter().for_each(|(kind, record)| read(&object::served(kind, record), &mut rules));
-        *known = (versions, Arc::new(rules));
+impl Store {
+    pub(super) async fn of(asked: &Asked<'_>, readable: Option<BTreeSet<String>>) -> Result<Self, ApiError> {
+        let view = asked.shared.storage.read(Freshness::Any).await?;
+        Ok(Self { shared: asked.shared.clone(), view, readable })
     }
-    known.1.clone()
+
+    /// Expands the recorded names of a query and returns warnings. Blocking.
+    pub(super) fn expand(&self, query: &mut Query, budget: &Budget) -> Result<Vec<String>, QueryError> {
+        if !query.has_recorded_names() {
+            return Ok(Vec::new());
+        }
+        let catalog = self.shared.catalogs.now().catalog.clone();
+        let defined = catalog.kinds().find(|kind| (kind.group, kind.kind) == OBJECTS);
+        let prefix = defined.map(|kind| (kind, object::prefix(kind, "")));
+        let file = self.view.get(&object::key(&CONFIG_MAP, FILES.0, FILES.1));
+        let mut cluster_wide: Objects<'_> = file.map(|record| (&CONFIG_MAP, record)).into_iter().collect();
+        let mut namespaced: BTreeMap<&str, Objects<'_>> = BTreeMap::new();
+        if let Some((kind, prefix)) = &prefix {
+            for record in self.view.range(prefix, None) {
+                let Some(namespace) = api::key::parse(&record.key).map(|key| key.namespace) else { continue };
+                if self.is_cluster_wide(namespace) {
+                    cluster_wide.push((*kind, record));
+                } else if self.readable.as_ref().is_none_or(|all| all.contains(namespace)) {
+                    namespaced.entry(namespace).or_default().push((*kind, record));
+                }
+            }
+        }
+        let lookup = Lookup { cluster_wide: self.cached(&cluster_wide), namespaced, read: RefCell::default(), budget };
+        query.expand_rules(&lookup, budget)
+    }
+
+    fn is_cluster_wide(&self, namespace: &str) -> bool {
+        let is_labeled =
+            |record: &Arc<Record>| record.labels.iter().any(|(key, value)| (&**key, &**value) == CLUSTER_WIDE);
+        namespace == FILES.0 || self.view.get(&object::key(&NAMESPACE, "", namespace)).is_some_and(is_labeled)
+    }
+
+    fn cached(&self, objects: &Objects<'_>) -> Arc<Rules> {
+        let versions: Vec<(Key, Revision)> =
+            objects.iter().map(|(_, record)| (record.key.clone(), record.modified)).collect();
+        let mut cached = self.shared.archive.rules.0.lock();
+        if cached.0 != versions {
+            let mut rules = Rules::new();
+            objects.iter().for_each(|(kind, record)| read(&object::served(kind, record), &mut rules));
+            *cached = (versions, Arc::new(rules));
+        }
+        cached.1.clone()
+    }
+}
+
+/// Finds rules for one query. A namespace's objects are decoded only if the query selects that namespace.
+struct Lookup<'a> {
+    cluster_wide: Arc<Rules>,
+    namespaced: BTreeMap<&'a str, Objects<'a>>,
+    read: RefCell<BTreeMap<&'a str, Vec<Rules>>>,
+    budget: &'a Budget,
+}
+
+impl Lookup<'_> {
+    fn decode(&self, kind: &Kind, record: &Record) -> Result<Rules, QueryError> {
+        let mut rules = Rules::new();
+        read(&object::served(kind, record), &mut rules);
+        let bytes = |(name, all): (&String, &Vec<Rule>)| {
+            name.len() + all.iter().map(|(text, labels)| text.len() + labels_bytes(labels)).sum::<usize>()
+        };
+        self.budget.reserve(rules.iter().map(bytes).sum())?;
+        Ok(rules)
+    }
+}
+
+impl promql::Rules for Lookup<'_> {
+    fn cluster_wide(&self, name: &str) -> Vec<Rule> {
+        self.cluster_wide.get(name).cloned().unwrap_or_default()
+    }
+
+    fn namespaced(&self, name: &str, is_selected: &dyn Fn(&str) -> bool) -> Result<Vec<(String, Rule)>, QueryError> {
+        let (mut read, mut found) = (self.read.borrow_mut(), Vec::new());
+        for (&namespace, objects) in self.namespaced.iter().filter(|(namespace, _)| is_selected(namespace)) {
+            self.budget.spend(objects.len())?;
+            if !read.contains_key(namespace) {
+                let decoded = objects.iter().map(|(kind, record)| self.decode(kind, record));
+                read.insert(namespace, decoded.collect::<Result<_, _>>()?);
+            }
+            let rules = read[namespace].iter().filter_map(|rules| rules.get(name)).flatten();
+            found.extend(rules.map(|rule| (namespace.to_owned(), rule.clone())));
+        }
+        Ok(found)
+    }
 }
 
 /// Adds the rules of an object; what is none is left out.
 fn read(object: &Value, rules: &mut Rules) {
-    let files = object.pointer("/data").and_then(Value::as_object).into_iter().flatten();
+    // Only the administrator's ConfigMap holds YAML. A PrometheusRule may have any field, including `data`.
+    let files = object.pointer("/data").filter(|_| api::meta::kind(object) != OBJECTS.1);
+    let files = files.and_then(Value::as_object).into_iter().flatten();
     let files = files.filter_map(|(_, text)| serde_saphyr::from_str(text.as_str()?).ok());
     let groups: Vec<Value> = files.chain(object.pointer("/spec").cloned()).collect();
     let groups = groups.iter().filter_map(|file| file["groups"].as_array()).flatten();

@@ -80,7 +80,7 @@ proptest! {
     #[test]
     fn any_bytes_are_read_or_refused(bytes: Vec<u8>) {
         let choice = choice(".*");
-        let mut fold = Fold { ticks: &[1, 2], choice: &choice, at: 0, count: 0, runs: Vec::new(), open: HashMap::new() };
+        let mut fold = Fold { ticks: &[1, 2], choice: &choice, at: 0, count: 0, runs: Vec::new(), is_visible: Vec::new(), open: HashMap::new() };
         let _ = fold.take(&bytes);
         prop_assert!(runs(&bytes, &[1, 2], &choice).is_empty());
     }

@@ -51,7 +51,7 @@ pub fn name(place: usize) -> String {
 /// Where a count is none.
 pub fn numbers(query: &str) -> Result<(String, Vec<Counted>), ParseError> {
     let (mut left, mut counts) = (String::new(), Vec::new());
-    let mut rest = Rest { query, at: 0 };
+    let mut rest = Rest::new(query)?;
     while !rest.left().is_empty() {
         if rest.left().starts_with('#') {
             rest.skip_blanks();

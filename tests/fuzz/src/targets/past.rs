@@ -1,7 +1,7 @@
 //! What nodes keep of their past: figures on disk and between nodes, and queries that anybody may write.
 
 use history::{Block, Told};
-use promql::{Grid, Query, Series};
+use promql::{Budget, Grid, Query, Series};
 
 use super::{text, texts};
 use crate::Target;
@@ -42,12 +42,13 @@ pub(super) const QUERIES: Target = Target {
     run: |bytes| {
         let query = text(bytes);
         let _ = logs::logql::parse(&query);
+        let _ = logs::logql::numbers(&query);
         let Ok(query) = Query::parse(&query) else { return };
         let grid = Grid { start: 60_000, step: 1000, count: 3 };
         let _ = query.needs(grid);
         let points = (0..60).map(|at| (at * 1000, Some(at as f64))).collect();
         let labels = [("__name__".to_owned(), "a".to_owned()), ("le".to_owned(), "1".to_owned())].into();
-        let _ = query.run(grid, &[Series { labels, points }]);
+        let _ = query.run(grid, &[Series { labels, points }], &Budget::default());
     },
     seeds: || {
         texts(&[

@@ -5,16 +5,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ::logs::{
-    LINES_MAX, Question,
+    Answer, LINES_MAX, Question,
     count::{self, Count, Counts, Tally},
     logql::{self, Counted},
 };
-use jiff::{SignedDuration, Timestamp};
-use promql::{Grid, Labels, NAME, Query, Series, Value as Figures};
+use jiff::SignedDuration;
+use promql::{Budget, Grid, Labels, NAME, POINT_BYTES, Query, QueryError, Series, Value, labels_bytes};
 
 use super::{
-    super::{Asked, events, gather, prometheus, times},
-    Found, Scope, labels, refused, span,
+    super::{
+        Asked,
+        encode::{self, QueryKind},
+        events,
+        gather::{self, Encoded},
+        limits::Reservation,
+        times,
+    },
+    Scope, labels, refused, span,
 };
 use crate::status::ApiError;
 
@@ -27,23 +34,16 @@ const STEPS_MAX: i64 = 11_000;
 const NANOS: i64 = 1_000_000;
 
 /// What a query says at one moment.
-pub(super) async fn instant(asked: &Asked<'_>, query: &str) -> Result<Found, ApiError> {
+pub(super) async fn instant(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
     let now = clock::now();
     let at = times::time(&asked.query, "time", now)?.unwrap_or(now);
     let grid = Grid { start: at.as_millisecond(), step: 1, count: 1 };
-    at_once(asked, query, grid).await
+    run(asked, query, (QueryKind::Instant, grid)).await
 }
 
 /// What it says over a range.
-pub(super) async fn range(asked: &Asked<'_>, query: &str) -> Result<Found, ApiError> {
-    let grid = grid(asked)?;
-    let (found, told) = run(asked, query, grid).await?;
-    Ok((prometheus::over_time(found, grid), told))
-}
-
-async fn at_once(asked: &Asked<'_>, query: &str, grid: Grid) -> Result<Found, ApiError> {
-    let (found, told) = run(asked, query, grid).await?;
-    Ok((prometheus::instantly(found, grid), told))
+pub(super) async fn range(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
+    run(asked, query, (QueryKind::Range, grid(asked)?)).await
 }
 
 fn grid(asked: &Asked<'_>) -> Result<Grid, ApiError> {
@@ -68,15 +68,15 @@ fn grid(asked: &Asked<'_>) -> Result<Grid, ApiError> {
 }
 
 /// How many bytes were written in a time, by the labels that are asked for.
-pub(super) async fn volume(asked: &Asked<'_>, query: &str) -> Result<Found, ApiError> {
+pub(super) async fn volume(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
     let (since, until) = span(asked)?;
     let range = until.duration_since(since).as_secs().max(1);
     let grid = Grid { start: until.as_millisecond(), step: 1, count: 1 };
-    at_once(asked, &of_volume(asked, query, range)?, grid).await
+    run(asked, &of_volume(asked, query, range)?, (QueryKind::Instant, grid)).await
 }
 
 /// The same for each step.
-pub(super) async fn volumes(asked: &Asked<'_>, query: &str) -> Result<Found, ApiError> {
+pub(super) async fn volumes(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
     range(asked, &of_volume(asked, query, (grid(asked)?.step / 1000).max(1))?).await
 }
 
@@ -88,34 +88,51 @@ fn of_volume(asked: &Asked<'_>, query: &str, seconds: i64) -> Result<String, Api
     Ok(format!("topk({limit}, sum by ({labels}) (bytes_over_time({query}[{seconds}s])))"))
 }
 
-async fn run(asked: &Asked<'_>, query: &str, grid: Grid) -> Result<(Figures, Vec<String>), ApiError> {
+async fn run(asked: &Asked<'_>, query: &str, (kind, grid): (QueryKind, Grid)) -> Result<Vec<u8>, ApiError> {
     let (left, counts) = logql::numbers(query).map_err(|error| refused(&error))?;
-    let refuse = |error: promql::QueryError| ApiError::bad_request(error.to_string());
+    let refuse = |error: QueryError| ApiError::bad_request(error.to_string());
     let parsed = Query::parse(&left).map_err(refuse)?;
     let level = ["detected_level", "level"].into_iter().find(|label| left.contains(label));
-    let (mut figures, mut told) = (Vec::new(), BTreeSet::new());
-    for (place, counted) in counts.into_iter().enumerate() {
-        let (series, warnings) = series(asked, &logql::name(place), counted, level, grid).await?;
-        figures.extend(series);
-        told.extend(warnings);
+    let mut fetched = Vec::new();
+    for counted in counts {
+        fetched.push(fetch(asked, counted, level, grid).await?);
     }
-    let running = tokio::task::spawn_blocking(move || parsed.run(grid, &figures));
-    let mut found = running.await.map_err(ApiError::internal)?.map_err(refuse)?;
-    if let Figures::Vector(rows) = &mut found {
-        // The name was only ours.
-        rows.iter_mut().for_each(|row| drop(row.labels.remove(NAME)));
-    }
-    Ok((found, told.into_iter().collect()))
+    let evaluating = asked.evaluate(move |budget| {
+        let (mut series, mut warnings) = (Vec::new(), BTreeSet::new());
+        for (index, one) in fetched.into_iter().enumerate() {
+            series.extend(one.series(&logql::name(index), grid, budget, &mut warnings)?);
+        }
+        let (mut value, _) = parsed.run(grid, &series, budget)?;
+        drop(series);
+        budget.release_to(value.bytes());
+        if let Value::Vector(rows) = &mut value {
+            // The name was only ours.
+            rows.iter_mut().for_each(|row| drop(row.labels.remove(NAME)));
+        }
+        encode::response(value, (kind, grid), &Vec::from_iter(warnings), budget)
+    });
+    evaluating.await?.map_err(refuse)
 }
 
-/// What was counted, as figures of this name with a value for each step.
-async fn series(
+/// The data for one range aggregation of a query.
+struct Fetched {
+    count: Count,
+    /// The seconds of the range for a rate, and otherwise 1.
+    divisor: f64,
+    /// The label for a line's level, if the query uses one.
+    level: Option<&'static str>,
+    /// The nodes' counts of log lines.
+    lines: Encoded,
+    /// Events, which are counted here.
+    events: Option<(Answer, Reservation)>,
+}
+
+async fn fetch(
     asked: &Asked<'_>,
-    name: &str,
     counted: Counted,
-    level: Option<&str>,
+    level: Option<&'static str>,
     grid: Grid,
-) -> Result<(Vec<Series>, Vec<String>), ApiError> {
+) -> Result<Fetched, ApiError> {
     let Counted { matchers, filters, range, offset, bytes, per_second } = counted;
     let scope = Scope::of(asked, matchers, filters, false).await?;
     let nanos = |duration: SignedDuration| i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX);
@@ -128,37 +145,58 @@ async fn series(
         levels: level.is_some(),
         ..Count::default()
     };
-    let by = if per_second { range.as_secs_f64() } else { 1.0 };
-    let mut all: BTreeMap<Labels, Vec<f64>> = BTreeMap::new();
-    let (counts, told) = counts(asked, &scope, count).await?;
-    for one in counts.series {
-        let mut labels = labels(&one.source, one.is_error);
-        labels.insert(NAME.to_owned(), name.to_owned());
-        labels.extend(level.map(|label| (label.to_owned(), one.level)));
-        let values = all.entry(labels).or_insert_with(|| vec![0.0; grid.count]);
-        one.values.into_iter().for_each(|(step, value)| values[step] += value as f64 / by);
+    let (mut lines, mut events) = (Encoded::default(), None);
+    if let Some(selected) = scope.lines {
+        let question = super::super::Question::Counts(Count { lines: selected, ..count.clone() });
+        let records = asked.shared.archive.records()?;
+        lines = gather::encoded((&*records, &asked.tenant), &question).await?;
     }
-    // Where nothing was written there is no number.
-    let points =
-        |values: Vec<f64>| grid.times().zip(values).map(|(at, value)| (at, Some(value).filter(|value| *value > 0.0)));
-    Ok((all.into_iter().map(|(labels, values)| Series { labels, points: points(values).collect() }).collect(), told))
+    if let (Some(selected), Some((since, until))) = (scope.events, Tally::span(&count)) {
+        let how = Question { since: Some(since), until: Some(until), limit: LINES_MAX, newest: true, ..selected };
+        let (found, warnings) = events::search(asked, events::newest(asked).await?, &how).await?;
+        lines.warnings.extend(warnings);
+        let reservation = asked.tenant.reserve(found.text_bytes())?;
+        events = Some((found, reservation));
+    }
+    Ok(Fetched { count, divisor: if per_second { range.as_secs_f64() } else { 1.0 }, level, lines, events })
 }
 
-async fn counts(asked: &Asked<'_>, scope: &Scope, count: Count) -> Result<(Counts, Vec<String>), ApiError> {
-    let (mut all, mut told) = (Counts::default(), Vec::new());
-    if let Some(lines) = &scope.lines {
-        let ask = super::super::Question::Counts(Count { lines: lines.clone(), ..count.clone() });
-        let records = asked.shared.archive.records()?;
-        told = gather::all(&*records, &ask, (gather::read, Counts::extend), |part| all.extend(part)).await?;
+impl Fetched {
+    /// The counts, as series of this name with a point for each step. Blocking.
+    fn series(
+        self,
+        name: &str,
+        grid: Grid,
+        budget: &Budget,
+        warnings: &mut BTreeSet<String>,
+    ) -> Result<Vec<Series>, QueryError> {
+        let Self { count, divisor, level, lines, events } = self;
+        let of_events = events.map(|(found, _)| count::of(&found, &count)).transpose();
+        let of_events = of_events.map_err(|error| QueryError::Failed(error.to_string()))?;
+        warnings.extend(lines.warnings);
+        let of_lines = lines.nodes.iter().flat_map(|(parts, _)| parts).map(|part| gather::read::<Counts>(part));
+        let mut all: BTreeMap<Labels, Vec<(i64, Option<f64>)>> = BTreeMap::new();
+        for counts in of_events.map(Ok).into_iter().chain(of_lines) {
+            let counts =
+                counts.map_err(|error| QueryError::Failed(format!("a node's counts cannot be read: {error}")))?;
+            if counts.late {
+                warnings.insert("some logs were not read in time: ask for less time, or for fewer pods".to_owned());
+            }
+            for one in counts.series {
+                let mut labels = labels(&one.source, one.is_error);
+                labels.insert(NAME.to_owned(), name.to_owned());
+                labels.extend(level.map(|label| (label.to_owned(), one.level)));
+                budget.reserve(labels_bytes(&labels) + grid.count * POINT_BYTES)?;
+                // A step in which nothing was written has no value.
+                let points = all.entry(labels).or_insert_with(|| grid.times().map(|at| (at, None)).collect());
+                for (step, value) in one.values.into_iter().filter(|(_, value)| *value > 0) {
+                    // The step comes from another node, so it may be out of range.
+                    if let Some((_, sum)) = points.get_mut(step) {
+                        *sum.get_or_insert(0.0) += value as f64 / divisor;
+                    }
+                }
+            }
+        }
+        Ok(all.into_iter().map(|(labels, points)| Series { labels, points }).collect())
     }
-    let span: Option<(Timestamp, Timestamp)> = Tally::span(&count);
-    if let (Some(events), Some((since, until))) = (&scope.events, span) {
-        let how = Question { since: Some(since), until: Some(until), limit: LINES_MAX, newest: true, ..events.clone() };
-        let (found, warnings) = events::search(asked, events::newest(asked).await?, &how).await?;
-        all.extend(count::of(&found, &count));
-        told.extend(warnings);
-    }
-    // A node elsewhere may be wrong about its places.
-    all.series.iter_mut().for_each(|one| one.values.retain(|(step, _)| *step < count.steps));
-    Ok((all, told))
 }

@@ -31,7 +31,7 @@ pub(in crate::records) async fn messages(asked: Asked<'_>) -> Result<BoxStream<'
     let lines = question(&asked).await?;
     let before =
         Question { limit: limit(&asked)?, newest: true, since: Some(since), until: Some(now), ..lines.clone() };
-    let records = asked.shared.archive.records()?;
+    let (records, permit) = (asked.shared.archive.records()?, asked.tenant.stream()?);
     // Followed first, so that no line falls between the two.
     let live = Live::open(&records, &lines, now).await?.news().filter_map(|news| {
         ready(match news {
@@ -39,8 +39,12 @@ pub(in crate::records) async fn messages(asked: Asked<'_>) -> Result<BoxStream<'
             News::Warning(_) => None,
         })
     });
-    let (first, _) = logs::search(&*records, &before).await?;
-    let all = stream::iter([first]).chain(live).filter_map(|found| ready(message(found)));
+    let (first, _) = logs::search((&*records, &asked.tenant), &before).await?;
+    let first = message(first).map(|first| asked.tenant.buffer(first.into())).transpose()?;
+    let all = stream::iter(first).chain(live.filter_map(move |found| {
+        let _held = &permit;
+        ready(message(found))
+    }));
     Ok(all.take_until(asked.lease.ended()).boxed())
 }
 

@@ -1,0 +1,195 @@
+//! Monitoring queries of one tenant cannot read, change or block those of another.
+
+use std::sync::Arc;
+
+use apiserver::records::{Node, Question, Records, RecordsError};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{StreamExt, stream::BoxStream};
+use parking_lot::Mutex;
+use serde_json::{Map, Value, json};
+
+use crate::{
+    cluster::{Cluster, Who},
+    wire::{Connection, Protocol, ask, check},
+};
+
+const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+
+/// One node that remembers its queries and responds to each with the same parts.
+#[derive(Default)]
+struct FakeNode {
+    questions: Mutex<Vec<Question>>,
+    parts: Vec<Bytes>,
+}
+
+#[async_trait]
+impl Records for FakeNode {
+    fn nodes(&self) -> Vec<Node> {
+        vec![Node { name: "n1".to_owned(), silence: None }]
+    }
+
+    async fn ask(
+        &self,
+        _: &str,
+        question: &Question,
+    ) -> Result<BoxStream<'static, Result<Bytes, RecordsError>>, RecordsError> {
+        self.questions.lock().push(question.clone());
+        Ok(futures::stream::iter(self.parts.clone()).map(Ok).boxed())
+    }
+}
+
+async fn create(admin: &mut Connection, path: &str, object: Value) -> Value {
+    check(admin, ask(&format!("POST {path}")).json(&object), 201, "").await.json()
+}
+
+async fn merge(admin: &mut Connection, path: &str, patch: Value) {
+    check(
+        admin,
+        ask(&format!("PATCH {path}")).json(&patch).with("content-type", "application/merge-patch+json"),
+        200,
+        "",
+    )
+    .await;
+}
+
+/// Creates a namespace in which the user of the same name may read everything. Returns it, and that user's connection.
+async fn tenant(cluster: &Cluster, name: &str) -> (Value, Connection) {
+    let mut admin = cluster.admin(Protocol::H2).await;
+    let namespace = create(&mut admin, "/api/v1/namespaces", json!({ "metadata": { "name": name } })).await;
+    let (metadata, rules) =
+        (json!({ "name": "r" }), json!([{ "apiGroups": ["*"], "resources": ["*"], "verbs": ["get", "list"] }]));
+    create(&mut admin, &format!("{RBAC}/namespaces/{name}/roles"), json!({ "metadata": metadata, "rules": rules }))
+        .await;
+    let binding = json!({
+        "metadata": metadata, "subjects": [{ "kind": "User", "name": name }],
+        "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "r" },
+    });
+    create(&mut admin, &format!("{RBAC}/namespaces/{name}/rolebindings"), binding).await;
+    (namespace, cluster.connect(&Who::Of(&cluster.authority, name), Protocol::H2).await)
+}
+
+#[tokio::test]
+async fn a_role_binding_gives_access_only_since_the_namespace_was_created() {
+    let (cluster, node) = (Cluster::new().await, Arc::new(FakeNode::default()));
+    cluster.server.recall(node.clone());
+    let (namespace, mut user) = tenant(&cluster, "a").await;
+    let text = |field: &str| namespace["metadata"][field].as_str().unwrap();
+    let created = logs::Creation {
+        time: text("creationTimestamp").parse().unwrap(),
+        revision: text("resourceVersion").parse().unwrap(),
+    };
+    let mut admin = cluster.admin(Protocol::H2).await;
+    for path in [
+        "v1/logs",
+        "v1/logs?namespace=a",
+        "v1/events?namespace=a",
+        "loki/api/v1/labels",
+        "loki/api/v1/query_range?query=%7Bnamespace=%22a%22%7D",
+        "loki/api/v1/query?query=rate(%7Bjob=%22events%22%7D%5B1m%5D)",
+        "prometheus/api/v1/query?query=up",
+        "prometheus/api/v1/series",
+    ] {
+        for (client, expect) in [(&mut user, Some(created)), (&mut admin, None)] {
+            check(client, ask(&format!("GET /mesh/{path}")), 200, "").await;
+            let questions = std::mem::take(&mut *node.questions.lock());
+            assert!(!questions.is_empty(), "{path}");
+            for question in questions {
+                match question {
+                    Question::Logs(one) | Question::Events(one) => {
+                        assert_eq!(one.created.get("a").copied(), expect, "{path}")
+                    }
+                    Question::Counts(one) => assert_eq!(one.lines.created.get("a").copied(), expect, "{path}"),
+                    Question::Figures(one) => {
+                        assert_eq!(
+                            one.created.get("a").copied(),
+                            expect.map(|one| one.time.as_millisecond()),
+                            "{path}"
+                        );
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_prometheus_rule_is_confined_unless_its_namespace_is_labeled() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H2).await;
+    let ((_, mut a), (_, mut b)) = (tenant(&cluster, "a").await, tenant(&cluster, "b").await);
+    let schema = json!({ "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } });
+    let names = json!({ "plural": "prometheusrules", "singular": "prometheusrule", "kind": "PrometheusRule", "listKind": "PrometheusRuleList" });
+    let definition = json!({
+        "metadata": { "name": "prometheusrules.monitoring.coreos.com" },
+        "spec": {
+            "group": "monitoring.coreos.com", "scope": "Namespaced", "names": names,
+            "versions": [{ "name": "v1", "served": true, "storage": true, "schema": schema }],
+        },
+    });
+    let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    create(&mut admin, definitions, definition).await;
+    // The controller that accepts the names does not run here.
+    let status =
+        json!({ "status": { "acceptedNames": names, "conditions": [{ "type": "Established", "status": "True" }] } });
+    merge(&mut admin, &format!("{definitions}/prometheusrules.monitoring.coreos.com/status"), status).await;
+    let rules = json!({
+        "apiVersion": "monitoring.coreos.com/v1", "kind": "PrometheusRule", "metadata": { "name": "r" },
+        "spec": { "groups": [{ "rules": [{ "record": "b:errors", "expr": "vector(42)", "labels": { "namespace": "b" } }] }] },
+    });
+    create(&mut admin, "/apis/monitoring.coreos.com/v1/namespaces/a/prometheusrules", rules).await;
+    let query = || ask("GET /mesh/prometheus/api/v1/query?query=b:errors");
+    cluster.server.recall(Arc::new(FakeNode::default()));
+    check(&mut a, query(), 200, r#""namespace":"a""#).await;
+    check(&mut admin, query(), 200, r#""namespace":"a""#).await;
+    check(&mut b, query(), 200, r#""result":[]"#).await;
+    let label = json!({ "metadata": { "labels": { "mesh.dev/cluster-rules": "true" } } });
+    merge(&mut admin, "/api/v1/namespaces/a", label).await;
+    check(&mut b, query(), 200, r#""namespace":"b""#).await;
+}
+
+#[tokio::test]
+async fn stalled_readers_do_not_block_state_metrics() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H2).await;
+    // Megabytes of metrics: more than the buffers of a connection hold.
+    let labels: Map<String, Value> = (0..250).map(|number| (format!("l{number:060}"), "v".repeat(60).into())).collect();
+    for number in 0..100 {
+        let metadata = json!({ "name": format!("n{number}"), "labels": labels });
+        create(&mut admin, "/api/v1/namespaces", json!({ "metadata": metadata })).await;
+    }
+    let mut stalled = Vec::new();
+    for _ in 0..6 {
+        let (ours, theirs) = tokio::io::duplex(4096);
+        let server = cluster.server.clone();
+        tokio::spawn(async move { server.serve_stream(theirs, None).await });
+        let mut reader = Connection::new(cluster.over(ours, &Who::Admin, Protocol::H1).await, Protocol::H1).await;
+        let response = reader.begin(ask("GET /mesh/v1/state-metrics")).await.unwrap();
+        assert_eq!(response.status(), 200);
+        stalled.push((reader, response));
+    }
+    let whole = check(&mut admin, ask("GET /mesh/v1/state-metrics"), 200, "# TYPE kube_namespace_labels gauge\n").await;
+    assert!(whole.body.len() > 3 << 20 && whole.text().contains(r#"kube_namespace_labels{namespace="n99""#));
+}
+
+#[tokio::test]
+async fn samples_are_merged_across_hours_and_charged_to_the_query() {
+    let hour = |hour: i64, series: usize| {
+        let labels = |pod: usize| vec![("__name__".to_owned(), "m".to_owned()), ("pod".to_owned(), pod.to_string())];
+        let runs = (0..series).map(|pod| history::Run { labels: labels(pod), first: 0, values: vec![1.0; 120] });
+        let ticks = (1..=120).map(|tick| hour * 3_600_000 + tick * 30_000).collect();
+        Bytes::from(history::Block { ticks, runs: runs.collect() }.encode())
+    };
+    let query = "GET /mesh/prometheus/api/v1/query?query=sum(count_over_time(m%5B1d%5D))&time=86400";
+    let (small, large) = (vec![hour(0, 3), hour(1, 2)], vec![hour(0, 1000); 60]);
+    for (parts, code, expect) in [(small, 200, r#"[86400,"600"]"#), (large, 422, "192 MiB of memory")] {
+        let cluster = Cluster::new().await;
+        cluster.server.recall(Arc::new(FakeNode { parts, ..FakeNode::default() }));
+        let mut admin = cluster.admin(Protocol::H2).await;
+        let response = admin.send(ask(query)).await;
+        assert!(response.code == code && response.text().contains(expect), "{}", response.text());
+        if code == 200 {
+            check(&mut admin, ask("GET /mesh/prometheus/api/v1/label/pod/values"), 200, r#"["0","1","2"]"#).await;
+        }
+    }
+}
