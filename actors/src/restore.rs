@@ -222,7 +222,7 @@ pub fn verify(path: &Path, heard: impl FnMut(u64)) -> Result<Verified, RestoreEr
     }
     Secrets::open(&view, &SealKey::from_bytes(header.cluster_key))?;
     let members = member::members(&view).into_iter().map(|member| member.name).collect();
-    let objects = view.len() - view.count(membership::keys::ALL, None);
+    let objects = view.len() - view.count(membership::keys::ALL, None) - view.count(crate::routes::CLAIMS, None);
     Ok(Verified { header, objects, members })
 }
 

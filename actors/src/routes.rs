@@ -24,6 +24,7 @@ use supervisor::{Error, Next, Rules, Work};
 use crate::context::Context;
 use crate::controllers::Queues;
 
+pub(crate) use claims::CLAIMS;
 pub use wire::serve;
 pub(crate) use workers::ExcludedNodes;
 

@@ -13,7 +13,7 @@ use tracing::warn;
 use crate::context::Context;
 
 /// Prefix of the claims. It is not below `mesh/`, because tenants cause these records and the state's size limit must count them.
-pub(super) const CLAIMS: &str = "mesh-ingress/hosts/";
+pub(crate) const CLAIMS: &str = "mesh-ingress/hosts/";
 
 /// Written once, after the claims that existed before the upgrade. From then on ownership is enforced, and workers that join need
 /// permission to serve.
