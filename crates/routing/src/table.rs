@@ -194,10 +194,12 @@ impl Table {
         address.map_or(Some(self), |address| self.gateways.get(self.addresses.get(&(address, port))?))
     }
 
-    /// Whether a port is spoken to by TLS.
+    /// Whether a port uses TLS. Gateways that share it may disagree. Then TLS wins, except on port 80, so that one tenant's HTTP
+    /// listener cannot make Mesh serve the HTTPS routes of others in clear text.
     #[must_use]
     pub fn is_secure(&self, port: u16) -> bool {
-        self.ports.get(&port).is_some_and(|port| !port.protocols.contains(&Protocol::Http))
+        let Some(PortTable { protocols, .. }) = self.ports.get(&port) else { return false };
+        !protocols.contains(&Protocol::Http) || (port != crate::acme::HTTP && protocols.len() > 1)
     }
 
     /// Whether a host is another listener's than the one that the client named in its handshake (RFC 9110, section 15.5.20).

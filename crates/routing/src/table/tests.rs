@@ -130,3 +130,18 @@ fn a_rule_that_this_data_plane_cannot_follow_answers_503() {
         assert_eq!([outcome(&table, &format!("a.test{path}")), outcome(&table, "a.test/x")], ["503", "web"]);
     }
 }
+
+#[test]
+fn a_conflicting_listener_does_not_change_the_protocol_of_a_standard_port() {
+    for (port, protocols, is_secure) in [
+        (443, &[Protocol::Https, Protocol::Http][..], true),
+        (8443, &[Protocol::Http, Protocol::Passthrough], true),
+        (80, &[Protocol::Http, Protocol::Https], false),
+        (443, &[Protocol::Http], false),
+        (80, &[Protocol::Https], true),
+    ] {
+        let listeners = protocols.iter().map(|&protocol| Listener { port, protocol, ..Listener::default() }).collect();
+        let source = Source { listeners, ..Source::default() };
+        assert_eq!(Table::new([("gateways", &source)]).is_secure(port), is_secure, "{port} {protocols:?}");
+    }
+}
