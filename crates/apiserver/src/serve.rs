@@ -43,6 +43,7 @@ use crate::{
 
 pub(crate) mod compress;
 pub(crate) mod indent;
+mod large;
 mod media;
 
 /// Most of a refused body that is taken in: as much as Go's server does. Whoever sends more is cut off.
@@ -285,7 +286,7 @@ async fn object(
         lease,
         conversions,
     };
-    let reply = tokio::time::timeout(shared.config.request_timeout(), pipeline::answer(shared, request));
+    let reply = tokio::time::timeout(shared.config.request_timeout(), large::answer(shared, request));
     let reply = reply.await.map_err(|_| ApiError::timeout())??;
     Ok(compress::maybe(head, indent::maybe(head, written(shared, renderer, reply))))
 }

@@ -1,0 +1,96 @@
+//! Keeps large writes off the threads that serve other requests and Raft. Main function: [`answer`].
+//!
+//! The cost of a write is linear in the size of its body and of the stored object, which is still seconds at the limits.
+
+use std::{
+    future::{Future, poll_fn},
+    num::NonZero,
+    pin::pin,
+    sync::{Arc, LazyLock},
+    task::Poll,
+};
+
+use store::Freshness;
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    sync::Semaphore,
+    task::block_in_place,
+};
+
+use crate::{
+    object,
+    pipeline::{self, Reply, Request},
+    state::ServerState,
+    status::ApiError,
+};
+
+/// A write is large if its body or its stored object has more bytes.
+const LARGE_BYTES: usize = 64 << 10;
+
+/// Large writes that compute at once: one for each core.
+static COMPUTING: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
+
+/// Handles an authorized request, like [`pipeline::answer`].
+pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+    if is_large(shared, &request).await {
+        return Box::pin(off_thread(pipeline::answer(shared, request))).await;
+    }
+    pipeline::answer(shared, request).await
+}
+
+async fn is_large(shared: &ServerState, Request { verb, target, body, .. }: &Request) -> bool {
+    if verb.reads() || target.name.is_empty() || body.len() > LARGE_BYTES {
+        return body.len() > LARGE_BYTES;
+    }
+    let Ok(view) = shared.storage.read(Freshness::Any).await else { return false };
+    let stored = view.get(&object::key(target.kind, &target.namespace, &target.name));
+    stored.is_some_and(|record| record.body.rendered_bound() > LARGE_BYTES)
+}
+
+/// Hands this thread's other tasks to another thread whenever `future` is polled. No permit is held while it waits, so a slow
+/// webhook or quorum does not delay other large writes.
+async fn off_thread<T>(future: impl Future<Output = T>) -> T {
+    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
+        return future.await;
+    }
+    let mut future = pin!(future);
+    loop {
+        let permit = COMPUTING.acquire().await;
+        let polled = poll_fn(|context| Poll::Ready(block_in_place(|| future.as_mut().poll(context)))).await;
+        drop(permit);
+        if let Poll::Ready(output) = polled {
+            return output;
+        }
+        // `future` has registered this task's waker.
+        futures::pending!();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::mpsc, time::Duration};
+
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_while_a_large_write_computes() {
+        let (started, has_started) = oneshot::channel();
+        let (served, was_served) = mpsc::channel();
+        let (commit, committed) = oneshot::channel();
+        let write = tokio::spawn(off_thread(async move {
+            started.send(()).unwrap();
+            was_served.recv_timeout(Duration::from_secs(30)).expect("the only worker thread was blocked");
+            committed.await.unwrap()
+        }));
+        tokio::spawn(async move {
+            has_started.await.unwrap();
+            served.send(()).unwrap();
+            tokio::task::yield_now().await;
+            commit.send(7).unwrap();
+        });
+        assert_eq!(write.await.unwrap(), 7);
+    }
+}
