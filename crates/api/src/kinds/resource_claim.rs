@@ -114,8 +114,27 @@ pub fn claims_of_pod<'a>(pod: &'a Value) -> impl Iterator<Item = &'a str> {
 }
 
 fn keep_spec(new: &Value, old: &Value, errors: &mut Errors) {
-    if new.get("spec") != old.get("spec") {
+    let [after, before] = [new, old].map(|object| {
+        let mut spec = object["spec"].clone();
+        remove_zero_counts(&mut spec);
+        spec
+    });
+    if after != before {
         errors.invalid(&Path::new("spec"), new["spec"].clone(), "field is immutable");
+    }
+}
+
+/// `count: 0` equals an absent `count`. Earlier releases stored the zero if the client used protobuf.
+fn remove_zero_counts(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_zero_counts),
+        Value::Object(fields) => {
+            if fields.contains_key("deviceClassName") && fields.get("count").is_some_and(|count| count == 0) {
+                fields.remove("count");
+            }
+            fields.values_mut().for_each(remove_zero_counts);
+        }
+        _ => {}
     }
 }
 
@@ -189,6 +208,19 @@ mod tests {
         check(exactly(json!({ "tolerations": tolerations })), &wrong.each_ref().map(String::as_str));
         let capacity = json!({ "requests": { "a/b/c": "1" } });
         check(exactly(json!({ "capacity": capacity })), &["spec.devices.requests[0].exactly.capacity.requests"]);
+    }
+
+    #[test]
+    fn a_stored_count_of_zero_equals_an_absent_count() {
+        let claim = |exactly: Value| json!({ "spec": { "devices": { "requests": [{ "exactly": exactly }] } } });
+        let stored = claim(json!({ "deviceClassName": "gpu", "count": 0 }));
+        for (exactly, is_allowed) in
+            [(json!({ "deviceClassName": "gpu" }), true), (json!({ "deviceClassName": "gpu", "count": 1 }), false)]
+        {
+            let mut errors = Errors::new();
+            keep_spec(&claim(exactly), &stored, &mut errors);
+            assert_eq!(errors.is_empty(), is_allowed);
+        }
     }
 
     #[test]
