@@ -126,6 +126,7 @@ fn kubernetes_libraries() {
         url('https://a/b#c').getEscapedPath() == '/b' && !isURL('https://#a') && !isURL('https://%a@b')
         !format.dns1123Label().validate('a-1').hasValue() && format.named('uuid').value().validate('x').hasValue()
         timestamp('2026-03-01T00:30:00+01:00').getDate() == 28 && timestamp('2026-03-01T00:00:00Z').getHours('-01:30') == 22
+        timestamp('2026-07-01T12:00:00Z').getHours('Europe/Berlin') == 14 && timestamp('2026-01-01T12:00:00Z').getHours('Europe/Berlin') == 13
         timestamp('2026-01-01T00:00:00Z') + duration('1h30m') == timestamp('2026-01-01T01:30:00Z')
         timestamp(60) - timestamp(0) == duration('1m') && string(duration('-1.5s')) == '-1.5s' && duration('2h').getMinutes() == 120
         math.greatest(1, 2.5) == 2.5 && math.least([2, 1]) == 1 && math.bitShiftLeft(1, 4) == 16 && math.abs(-1) == 1
