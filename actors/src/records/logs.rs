@@ -14,7 +14,7 @@ use logs::count::{self, Count};
 use logs::{Answer, Assembler, Line, Question, QuestionError, Sieve, Source, Written};
 use runtime::log::{LogReader, LogWatcher, ReadOptions};
 use serde::Serialize;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::debug;
@@ -26,7 +26,10 @@ use crate::context::Context;
 /// Searches at once; others wait. Each may take a core.
 static SEARCHES: Workers = Workers::new(2);
 
-/// Compiles and runs the regexes of queries that follow logs.
+/// Compiles the queries that follow logs, and finds their containers.
+static DISCOVERY: Workers = Workers::new(2);
+
+/// Runs the regex filters of those queries.
 static FILTERS: Workers = Workers::new(2);
 
 /// How long a search may read: what it found by then is its answer, and it says so.
@@ -55,8 +58,10 @@ pub(super) fn answer(context: &Arc<Context>, question: Question) -> BoxStream<'s
             Ok(watcher) => (watcher, question.since),
             Err(error) => return refusal(RecordsError::Failed(error.to_string())),
         };
-        let following = FILTERS.run(move |_| Sieve::new(&question)).map(move |compiled| match compiled {
-            Ok(Ok(sieve)) => followed(Follower { root, node, sieve: Arc::new(sieve), since, watcher }),
+        let following = DISCOVERY.run(move |_| Sieve::new(&question)).map(move |compiled| match compiled {
+            Ok(Ok(sieve)) => {
+                followed(Follower { root, node, sieve: Arc::new(sieve), since, watcher, filtering: Arc::default() })
+            }
             Ok(Err(error)) => refusal(RecordsError::Invalid(error.to_string())),
             Err(error) => refusal(error),
         });
@@ -102,6 +107,8 @@ struct Follower {
     sieve: Arc<Sieve>,
     since: Option<Timestamp>,
     watcher: LogWatcher,
+    /// Held while lines are filtered, so that a query with many containers queues only one job at a time.
+    filtering: Arc<Mutex<()>>,
 }
 
 /// The first part is empty: it tells that nothing is missed from now on.
@@ -162,7 +169,7 @@ impl Follower {
 
     async fn look(&self) -> Written {
         let (root, node, sieve) = (self.root.clone(), self.node.clone(), self.sieve.clone());
-        FILTERS.run(move |_| logs::written(&root, &node, &sieve)).await.unwrap_or_default()
+        DISCOVERY.run(move |_| logs::written(&root, &node, &sieve)).await.unwrap_or_default()
     }
 }
 
@@ -175,7 +182,7 @@ async fn any_change(watched: &mut BTreeMap<PathBuf, watch::Receiver<()>>) {
 
 /// Follows one log to the end of its container, and gives it back.
 async fn read(follower: Follower, source: Source, log: PathBuf, parts: mpsc::Sender<Part>) -> PathBuf {
-    let Follower { sieve, since, watcher, .. } = follower;
+    let Follower { sieve, since, watcher, filtering, .. } = follower;
     let options = ReadOptions { follow: true, entries: true, since, ..ReadOptions::default() };
     let mut reader = match LogReader::open(&log, options, &watcher).await {
         Ok(reader) => reader,
@@ -193,7 +200,10 @@ async fn read(follower: Follower, source: Source, log: PathBuf, parts: mpsc::Sen
             }
         };
         entries.split(|byte| *byte == b'\n').for_each(|entry| assembler.push(entry, &mut take));
-        let sent = match filtered(&sieve, lines).await {
+        let turn = filtering.lock().await;
+        let lines = filtered(&sieve, lines).await;
+        drop(turn);
+        let sent = match lines {
             Ok(lines) if lines.is_empty() => continue,
             Ok(lines) => part(&Answer { sources: vec![source.clone()], lines, ..Answer::default() }),
             Err(error) => Err(error),

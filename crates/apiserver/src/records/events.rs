@@ -39,6 +39,7 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
     }
     found.lines.iter().for_each(|line| push(&line.text, &mut text));
     let Some((news, place)) = live else { return asked.respond(200, "application/x-ndjson", text) };
+    let deleted = readers::any_deleted(&asked, &question.created).await?;
     let sieve = Sieve::new(&question).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let news = news.map(move |batch| {
         let (_kept, mut text) = (&place, Vec::new());
@@ -53,7 +54,8 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
         text.into()
     });
     let all = stream::iter([asked.tenant.buffer(text)?])
-        .chain(news)
+        .chain(news.take_until(deleted))
+        .chain(logs::ended())
         .filter(|text: &bytes::Bytes| std::future::ready(!text.is_empty()));
     let all = all.take_until(asked.lease.ended().boxed());
     Ok(plain(200, "application/x-ndjson", ReplyBody::Stream(all.boxed())))

@@ -38,7 +38,10 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
     let (records, tenant) = (asked.shared.archive.records()?, asked.tenant.clone());
     let place = (tenant.stream()?, asked.shared.streams.place()?);
     let live = match asked.query.flag("follow") {
-        true => Some(live::Live::open(&records, &question, now).await?),
+        true => {
+            let deleted = readers::any_deleted(&asked, &question.created).await?;
+            Some((live::Live::open(&records, &question, now).await?, deleted))
+        }
         false => None,
     };
     if live.is_some() {
@@ -59,7 +62,9 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
             Some((page.text, next))
         }
     });
-    let live = stream::iter(live).flat_map(live::Live::news).map(|news| text(&news));
+    let live =
+        live.map(|(live, deleted)| live.news().map(|update| text(&update)).take_until(deleted).chain(ended()).boxed());
+    let live = live.unwrap_or_else(|| stream::empty().boxed());
     let lines = pages.filter(|text| futures::future::ready(!text.is_empty())).chain(live);
     let lines = lines.take_until(asked.lease.ended().boxed()).map(move |part| {
         let _kept = &place;
@@ -172,6 +177,11 @@ fn text(news: &live::News) -> Bytes {
 
 fn write(found: &Answer, text: &mut Vec<u8>) {
     found.lines.iter().for_each(|line| push(&object(line, &found.sources[line.source]), text));
+}
+
+/// The warning that ends a followed stream.
+pub(super) fn ended() -> impl futures::Stream<Item = Bytes> {
+    stream::iter([text(&live::News::Warning(readers::STREAM_ENDED.to_owned()))])
 }
 
 pub(super) fn warn(warning: &str, text: &mut Vec<u8>) {

@@ -6,8 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use ::logs::Creation;
 use api::{kinds::namespace::NAMESPACE, meta};
 use auth::{Attributes, user::ANONYMOUS};
+use futures::{
+    FutureExt, StreamExt,
+    future::{self, BoxFuture},
+};
 use jiff::Timestamp;
-use store::{Freshness, View};
+use store::{Event, Freshness, Scope, View};
 
 use super::Asked;
 use crate::{authz, object, pipeline::User, state::ServerState, status::ApiError};
@@ -97,6 +101,39 @@ pub(super) async fn namespaces(asked: &Asked<'_>, right: Right, named: BTreeSet<
     let view = shared.storage.read(Freshness::Any).await?;
     let names: BTreeSet<String> = allowed(shared, &view, user, right).collect();
     if names.is_empty() { Err(denied) } else { Ok(Readable::only(&view, names)) }
+}
+
+/// The last line of a stream that [`any_deleted`] ended.
+pub(super) const STREAM_ENDED: &str =
+    "the stream ended because a namespace was deleted or changes were missed: start it again";
+
+/// A future that resolves when one of these namespaces is deleted, or when that can no longer be ruled out. A stream must
+/// end then, or it would show its reader the records of the next namespace with that name.
+pub(super) async fn any_deleted(
+    asked: &Asked<'_>,
+    created: &BTreeMap<String, Creation>,
+) -> Result<BoxFuture<'static, ()>, ApiError> {
+    if created.is_empty() {
+        return Ok(future::pending().boxed());
+    }
+    let view = asked.shared.storage.read(Freshness::Any).await?;
+    let is_current = |(name, creation): (&String, &Creation)| {
+        view.get(&object::key(&NAMESPACE, "", name)).is_some_and(|record| record.created.0 == creation.revision)
+    };
+    if !created.iter().all(is_current) {
+        return Ok(future::ready(()).boxed());
+    }
+    let scope = Scope { prefix: object::prefix(&NAMESPACE, ""), index: None };
+    let (mut changes, created) = (asked.shared.storage.watch(scope, view.revision())?, created.clone());
+    Ok(Box::pin(async move {
+        let deletes =
+            |event: &Event| event.new.is_none() && created.contains_key(object::name_of(&event.subject().key));
+        while let Some(Ok(batch)) = changes.next().await {
+            if batch.iter().any(|event| deletes(event)) {
+                return;
+            }
+        }
+    }))
 }
 
 /// Whether the user has the permission in all namespaces.

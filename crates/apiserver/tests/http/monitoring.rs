@@ -6,6 +6,7 @@ use apiserver::records::{Node, Question, Records, RecordsError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream::BoxStream};
+use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
@@ -191,5 +192,27 @@ async fn samples_are_merged_across_hours_and_charged_to_the_query() {
         if code == 200 {
             check(&mut admin, ask("GET /mesh/prometheus/api/v1/label/pod/values"), 200, r#"["0","1","2"]"#).await;
         }
+    }
+}
+
+#[tokio::test]
+async fn a_stream_ends_when_its_namespace_is_deleted() {
+    let cluster = Cluster::new().await;
+    cluster.server.recall(Arc::new(FakeNode::default()));
+    let (_, mut user) = tenant(&cluster, "a").await;
+    let mut streams = Vec::new();
+    for records in ["logs", "events"] {
+        streams.push(user.begin(ask(&format!("GET /mesh/v1/{records}?namespace=a&follow=true"))).await.unwrap());
+    }
+    let mut admin = cluster.admin(Protocol::H2).await;
+    let mut namespace = check(&mut admin, ask("DELETE /api/v1/namespaces/a"), 200, "Terminating").await.json();
+    // The namespace controller does not run here.
+    namespace["spec"]["finalizers"] = json!([]);
+    check(&mut admin, ask("PUT /api/v1/namespaces/a/finalize").json(&namespace), 200, "").await;
+    _ = admin.send(ask("DELETE /api/v1/namespaces/a")).await;
+    check(&mut admin, ask("GET /api/v1/namespaces/a"), 404, "").await;
+    for stream in streams {
+        let body = stream.into_body().collect().await.unwrap().to_bytes();
+        assert!(String::from_utf8_lossy(&body).contains("a namespace was deleted"), "{body:?}");
     }
 }

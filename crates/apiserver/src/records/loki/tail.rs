@@ -21,6 +21,7 @@ use crate::{
             self,
             live::{Live, News},
         },
+        readers,
     },
     status::ApiError,
 };
@@ -32,6 +33,7 @@ pub(in crate::records) async fn messages(asked: Asked<'_>) -> Result<BoxStream<'
     let before =
         Question { limit: limit(&asked)?, newest: true, since: Some(since), until: Some(now), ..lines.clone() };
     let (records, permit) = (asked.shared.archive.records()?, asked.tenant.stream()?);
+    let deleted = readers::any_deleted(&asked, &lines.created).await?;
     // Followed first, so that no line falls between the two.
     let live = Live::open(&records, &lines, now).await?.news().filter_map(|news| {
         ready(match news {
@@ -45,7 +47,7 @@ pub(in crate::records) async fn messages(asked: Asked<'_>) -> Result<BoxStream<'
         let _held = &permit;
         ready(message(found))
     }));
-    Ok(all.take_until(asked.lease.ended()).boxed())
+    Ok(all.take_until(deleted).take_until(asked.lease.ended()).boxed())
 }
 
 async fn question(asked: &Asked<'_>) -> Result<Question, ApiError> {
