@@ -194,6 +194,17 @@ impl Node {
         self.signal(Signal::SIGCONT)
     }
 
+    /// Caps the heap and other private memory of the running process. An allocation beyond the cap aborts it.
+    ///
+    /// # Errors
+    /// If the node is not running, or `prlimit` fails.
+    pub fn limit_memory(&self, bytes: u64) -> Result<()> {
+        let process = self.process.as_ref().with_context(|| format!("{} does not run", self.name))?;
+        let arguments = format!("--pid {} --data={bytes} --core=0", process.child.id());
+        Program::new(Path::new("prlimit"), &arguments).run()?.prints(&[])?;
+        Ok(())
+    }
+
     fn signal(&self, signal: Signal) -> Result<()> {
         let process = self.process.as_ref().with_context(|| format!("{} does not run", self.name))?;
         Ok(kill(Pid::from_raw(i32::try_from(process.child.id())?), signal)?)
