@@ -5,10 +5,11 @@
 
 pub(crate) mod record;
 mod search;
+mod seen;
 mod select;
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ struct OwnAddresses {
 /// The addresses that this node has now, which its record may not show yet.
 pub(crate) fn current(context: &Context, feed: &Feed) -> Option<Addresses> {
     let recorded = Addresses::of(feed.member(context.id())?);
-    Some(select::addresses(&context.config, &recorded, &reserved(feed), &select::Kernel))
+    Some(select::addresses(&context.config, &recorded, &reserved(feed), &select::Kernel(&context.home)))
 }
 
 /// The pod and Service ranges.
@@ -92,7 +93,10 @@ async fn detect(context: &Context, own: watch::Sender<OwnAddresses>) {
             context.endpoint.hints().set_reserved(reserved(&feed));
             if let Some((member, current)) = feed.member(context.id()).zip(current(context, &feed)) {
                 let new = OwnAddresses { current, recorded: Addresses::of(member) };
-                own.send_if_modified(|old| std::mem::replace(old, new) != *old);
+                if new != *own.borrow() {
+                    remember_local(context, &new.current).await;
+                    own.send_replace(new);
+                }
             }
         }
         let machine_changed = async {
@@ -111,6 +115,19 @@ async fn detect(context: &Context, own: watch::Sender<OwnAddresses>) {
             warn!(%error, "the netlink socket failed; polling for address changes");
             monitor = Err(error);
         }
+    }
+}
+
+/// Notes which addresses are on an interface, so that they can be replaced when they disappear.
+async fn remember_local(context: &Context, Addresses { control, api, pods }: &Addresses) {
+    let all: BTreeSet<IpAddr> = control.iter().chain(api).chain(pods).map(SocketAddr::ip).collect();
+    let (local, external): (Vec<_>, Vec<_>) = all.into_iter().partition(|ip| net::host::is_local(*ip));
+    if !external.is_empty() && context.config.advertise.is_empty() {
+        warn!(?external, "keeping an address that no interface has; if it is wrong, start mesh once with --advertise");
+    }
+    let home = context.home.clone();
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || seen::add(&home, &local)).await {
+        warn!(%error, "failed to save this node's addresses; it may not follow their next change");
     }
 }
 

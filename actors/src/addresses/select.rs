@@ -6,6 +6,7 @@ use ipnet::IpNet;
 use membership::addresses::{AddressPolicy, Addresses};
 
 use crate::config::Config;
+use crate::home::Home;
 
 /// An address that only the default route leads to (RFC 5737).
 const OUTSIDE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
@@ -13,15 +14,21 @@ const OUTSIDE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
 /// The machine's addresses and routes.
 pub(super) trait HostNetwork {
     fn is_local(&self, ip: IpAddr) -> bool;
+    /// Whether the node has ever seen this address on an interface.
+    fn was_local(&self, ip: IpAddr) -> bool;
     fn source_towards(&self, destination: IpAddr) -> Option<IpAddr>;
 }
 
 /// The real machine.
-pub(super) struct Kernel;
+pub(super) struct Kernel<'a>(pub(super) &'a Home);
 
-impl HostNetwork for Kernel {
+impl HostNetwork for Kernel<'_> {
     fn is_local(&self, ip: IpAddr) -> bool {
         net::host::is_local(ip)
+    }
+
+    fn was_local(&self, ip: IpAddr) -> bool {
+        super::seen::load(self.0).contains(&ip)
     }
 
     fn source_towards(&self, destination: IpAddr) -> Option<IpAddr> {
@@ -32,8 +39,8 @@ impl HostNetwork for Kernel {
 /// The addresses that the node's record should have.
 ///
 /// `advertise` and a specific listen address always win. Otherwise the node keeps its recorded IP for as long as the machine
-/// has it, so that a VPN or a second interface does not move the node. If the machine has no usable address at all, as
-/// between two DHCP leases, the record stays as it is.
+/// has it, so that a VPN or a second interface does not move the node. The record also stays as it is if the machine has no
+/// usable address, as between two DHCP leases, or if it never had the recorded one, as behind a NAT.
 pub(super) fn addresses(
     config: &Config,
     recorded: &Addresses,
@@ -52,7 +59,8 @@ pub(super) fn addresses(
         let old = list.first().or(recorded.control.first()).map(SocketAddr::ip);
         let is_usable = |ip: &IpAddr| policy.check(SocketAddr::new(*ip, listen.port())).is_ok();
         // Loopback was only the fallback of a machine without a network.
-        let kept = old.filter(|ip| !config.advertise.is_empty() || (!ip.is_loopback() && host.is_local(*ip)));
+        let is_current = |ip: IpAddr| !ip.is_loopback() && (host.is_local(ip) || !host.was_local(ip));
+        let kept = old.filter(|ip| !config.advertise.is_empty() || is_current(*ip));
         let routed = || old.into_iter().chain([OUTSIDE]).filter_map(|to| host.source_towards(to)).find(is_usable);
         kept.or_else(routed).or(old).map(|ip| SocketAddr::new(ip, listen.port())).into_iter().collect()
     };
@@ -74,6 +82,10 @@ mod tests {
     impl HostNetwork for FakeHost {
         fn is_local(&self, ip: IpAddr) -> bool {
             ip.is_loopback() || self.0.iter().any(|network| network.addr() == ip)
+        }
+
+        fn was_local(&self, ip: IpAddr) -> bool {
+            ip == Ipv4Addr::new(10, 0, 0, 1)
         }
 
         fn source_towards(&self, destination: IpAddr) -> Option<IpAddr> {
@@ -105,6 +117,7 @@ mod tests {
             ("between two leases", "10.0.0.1", &[], false, "10.0.0.1"),
             ("link-local fallback", "10.0.0.1", &["169.254.3.3/16"], true, "10.0.0.1"),
             ("only the overlay is left", "10.0.0.1", &["10.42.0.1/24"], true, "10.0.0.1"),
+            ("behind a NAT", "203.0.113.7", &["10.0.0.9/24"], true, "203.0.113.7"),
             ("created offline", "127.0.0.1", &["10.0.0.9/24"], true, "10.0.0.9"),
             ("still offline", "127.0.0.1", &[], false, "127.0.0.1"),
             ("the old address was released", "", &["10.0.0.9/24"], true, "10.0.0.9"),

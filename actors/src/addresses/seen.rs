@@ -1,0 +1,32 @@
+//! Remembers which of its addresses this node has seen on its own interfaces. Main functions: [`load`], [`add`].
+//!
+//! A recorded address that is not on an interface is either an expired lease or the outside of a NAT, which was given with
+//! `--advertise` at an earlier start. Only the first may be replaced.
+
+use std::net::IpAddr;
+
+use supervisor::Error;
+
+use crate::home::{Home, MEMBERSHIP};
+
+/// A JSON list in the data directory, oldest first.
+const FILE: &str = "local-addresses.json";
+
+const ADDRESSES_MAX: usize = 16;
+
+/// An unreadable file counts as empty, so the node keeps its recorded address.
+pub(super) fn load(home: &Home) -> Vec<IpAddr> {
+    home.read(FILE).ok().flatten().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+}
+
+/// Adds addresses that are on an interface now. Blocks while it writes, which it does only for a new address.
+pub(super) fn add(home: &Home, local: &[IpAddr]) -> Result<(), Error> {
+    let mut all = load(home);
+    // After `mesh leave` the data directory must stay empty.
+    if local.iter().all(|ip| all.contains(ip)) || !home.path(MEMBERSHIP).exists() {
+        return Ok(());
+    }
+    all.retain(|ip| !local.contains(ip));
+    all.extend(local);
+    Ok(home.write(FILE, &serde_json::to_vec(&all[all.len().saturating_sub(ADDRESSES_MAX)..])?)?)
+}
