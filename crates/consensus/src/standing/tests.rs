@@ -106,7 +106,8 @@ async fn a_received_snapshot_counts_before_the_log_has_moved_on_to_its_end() {
 #[test]
 fn a_node_that_lost_its_log_votes_only_if_most_peers_confirm_that_it_promised_nothing() {
     let (nothing, promised) = (Standing::default(), Standing { term: 2, index: 40 });
-    let cases: [(&[(u64, Standing)], Option<Memory>); 4] = [
+    type Reports<'a> = &'a [(u64, Standing)];
+    let cases: [(Reports<'_>, Option<Memory>); 4] = [
         (&[], None),
         (&[(2, nothing)], None),
         (&[(2, nothing), (3, nothing)], Some(Memory::Whole)),
