@@ -1,4 +1,4 @@
-//! Regular expressions that users write in Ingresses and routes, with bounded size and matching time. Main type: [`Regex`].
+//! Regular expressions that users write in Ingresses and routes, with bounded size and matching time. Main type: `Regex`.
 //!
 //! Expressions match bytes, and their classes are ASCII, as in nginx. The engine is a PikeVM without a persistent cache, so an
 //! expression takes no more memory after a million requests than it took when it was compiled.

@@ -1,7 +1,7 @@
-//! Limits on the memory of regular expressions: per object ([`limit`]), and per namespace and in total ([`over_budget`]).
+//! Limits on the memory of regular expressions: per object (`limit`), and per namespace and in total (`over_budget`).
 //!
 //! A rule whose expression is not compiled is never dropped, because it may protect its paths. It answers 503 for every path that
-//! the expression could have matched ([`block`]).
+//! the expression could have matched (`block`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
