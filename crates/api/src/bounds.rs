@@ -17,7 +17,7 @@ const CUT_DEPTH: usize = 120;
 /// and managed fields, so the size limit of a request alone does not bound memory.
 pub const LIST_OBJECTS_MAX: usize = 50_000;
 
-/// Steps that one patch may take beyond a single pass over its input. A step visits one value or [`STEP_BYTES`] of text.
+/// Steps that one patch may take beyond a single pass over its input. A step visits one value or `STEP_BYTES` of text.
 pub const PATCH_STEPS_MAX: usize = 4_000_000;
 
 /// Bytes of text that cost one step.
