@@ -1,4 +1,4 @@
-//! Disks fill up and logs are damaged under load: the others go on, and the node comes back as what it was or says what is wrong.
+//! Disks fill up and logs are damaged under load: the other nodes keep working, and the affected node recovers.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Launch, Load, SmallDisk, Steps, Workload, eventually};
+use cluster::{Cluster, Load, SmallDisk, Steps, Workload, eventually};
 
 /// Room of the small data directory: holds a young cluster's log, and what is set aside.
 const SMALL: u64 = 64 << 20;
@@ -49,15 +49,13 @@ fn full_disks_and_damaged_logs_stop_only_the_node_they_are_on() {
         cluster.settle()
     });
     steps.step("a torn write at the end of a log is repaired", || {
-        damaged(
-            &mut cluster,
-            &workload,
-            |log| Ok(OpenOptions::new().append(true).open(log)?.write_all(&[7; 100])?),
-            true,
-        )
+        let tear = |log: &Path| Ok(OpenOptions::new().append(true).open(log)?.write_all(&[7; 100])?);
+        ensure!(!damaged(&mut cluster, &workload, tear)?, "the whole log was discarded");
+        Ok(())
     });
-    steps.step("a bit that rots in a log is named, and the node does not start", || {
-        damaged(&mut cluster, &workload, flip, false)
+    steps.step("a log with a flipped bit is discarded and copied from the other voters", || {
+        ensure!(damaged(&mut cluster, &workload, flip)?, "the damage was not noticed");
+        Ok(())
     });
     steps.step("no write is lost or applied twice, reads are linearizable, watches complete", || {
         println!("    {}", workload.finish()?);
@@ -120,20 +118,16 @@ fn fill(folder: &Path, meanwhile: impl FnOnce() -> Result<()>) -> Result<()> {
     done
 }
 
-/// A follower is killed, its log damaged; it starts again, or refuses until the damage is undone.
-fn damaged(cluster: &mut Cluster, workload: &Workload, harm: fn(&Path) -> Result<()>, starts: bool) -> Result<()> {
+/// Kills a follower, damages its log and restarts it. Returns whether it discarded the log.
+fn damaged(cluster: &mut Cluster, workload: &Workload, harm: fn(&Path) -> Result<()>) -> Result<bool> {
     let node = (cluster.leader()? + 1) % cluster.nodes.len();
     cluster.nodes[node].kill9()?;
-    let log = newest(&cluster.nodes[node].dir)?;
-    let before = fs::read(&log)?;
-    harm(&log)?;
-    if !starts {
-        cluster.nodes[node].program(Launch::Up, "").run()?.refuses(&["damaged", "byte"])?;
-        fs::write(&log, before)?;
-    }
+    harm(&newest(&cluster.nodes[node].dir)?)?;
     goes_on(workload)?;
     cluster.restart(node)?;
-    cluster.settle()
+    cluster.settle()?;
+    serves(workload, node)?;
+    Ok(cluster.nodes[node].dir.join("raft.damaged").exists())
 }
 
 /// The newest file of the log.
