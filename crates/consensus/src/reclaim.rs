@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use store::View;
+use store::{Snapshot, View};
 use tokio::time::Instant;
 
 /// The first and the longest pause between attempts while the disk stays full.
@@ -22,6 +22,14 @@ const USEFUL_BYTES: u64 = 1 << 20;
 /// The space to reserve for a snapshot without the watch window. Each record has 64 bytes of metadata and framing.
 pub(crate) fn snapshot_reserve(state: &View) -> u64 {
     (state.bytes() + state.bytes() / 8 + state.len() as u64 * 64 + REQUESTS_BYTES).next_multiple_of(STEP)
+}
+
+/// The snapshot to write on a full disk. It loses the watch window, which expires watches, only if it would not fit otherwise.
+pub(crate) fn fitted(snapshot: Snapshot) -> Snapshot {
+    let mut sizes = snapshot.chunks().map(|chunk| chunk.map_or(u64::MAX, |chunk| chunk.len() as u64));
+    let fits = sizes.try_fold(snapshot_reserve(&snapshot.view()), u64::checked_sub).is_some();
+    drop(sizes);
+    if fits { snapshot } else { snapshot.without_window() }
 }
 
 /// The state of the disk and the log at one moment.

@@ -260,7 +260,7 @@ impl Snapshots {
         }
         let header = codec::encode(&convert::meta_to_wire(new));
         self.blocking(move |this| {
-            let state = if this.log.is_full() { state.without_window() } else { state };
+            let state = if this.log.is_full() { crate::reclaim::fitted(state) } else { state };
             let (began, _space) = (Instant::now(), this.log.release_for_snapshot());
             let writer = this.files.lock().begin(&header).map_err(io::Error::other)?;
             write_chunks(writer, &state)?;
