@@ -48,7 +48,7 @@ spec:
     - name: c
       image: mesh.test/busybox:1
       command: [sleep, "1000"]
-      readinessProbe: { exec: { command: [cat, /tmp/ready] }, periodSeconds: 1 }
+      readinessProbe: { exec: { command: [cat, /tmp/ready] }, periodSeconds: 1, timeoutSeconds: 10 }
 ---
 apiVersion: v1
 kind: Pod

@@ -15,7 +15,7 @@ spec:
       image: mesh.test/busybox:1
       command: [sh, -c, "echo said > /dev/stdout; sleep 1000"]
       securityContext: { runAsUser: 0, procMount: Unmasked, capabilities: { add: [NET_ADMIN] } }
-      readinessProbe: { exec: { command: [cat, /shared/first] }, periodSeconds: 1 }
+      readinessProbe: { exec: { command: [cat, /shared/first] }, periodSeconds: 1, timeoutSeconds: 10 }
       volumeMounts:
         - { name: shared, mountPath: /shared }
         - { name: shared, mountPath: /part, subPath: folder }
