@@ -28,24 +28,20 @@ use auth::{
 use serde_json::Value;
 use store::{Freshness, Guard, View};
 
+use self::plugins::{
+    certificates, default_ingress_class, dra_admin_access, pod, pod_security, storage, taint_nodes_by_condition,
+};
 use crate::{
-    Config, authz, object,
+    Config, authorizer, object,
     pipeline::Request,
     state::ServerState,
     status::{ApiError, resource},
 };
 
-pub mod account;
-pub(crate) mod certificate;
-mod devices;
-mod ingress;
-mod mountable;
-mod node;
-mod pod;
-pub mod pod_security;
-pub mod quota;
-mod storage;
-mod tolerations;
+pub(crate) mod matching;
+pub mod plugins;
+pub mod policies;
+pub mod webhooks;
 
 /// Completes a new object, served form and defaulted, from what other objects say; what was read becomes guards.
 pub type Complete = fn(&Config, &View, &mut Value) -> Result<Vec<Guard>, ApiError>;
@@ -54,9 +50,9 @@ pub type Complete = fn(&Config, &View, &mut Value) -> Result<Vec<Guard>, ApiErro
 #[must_use]
 pub fn completion(kind: &Kind) -> Option<Complete> {
     let all: [(&Kind, Complete); 6] = [
-        (&NODE, |_, view, object| node::complete(view, object)),
+        (&NODE, |_, view, object| taint_nodes_by_condition::complete(view, object)),
         (&POD, pod::complete),
-        (&INGRESS, |_, view, object| ingress::complete(view, object)),
+        (&INGRESS, |_, view, object| default_ingress_class::complete(view, object)),
         (&PERSISTENT_VOLUME_CLAIM, |_, view, object| storage::complete_claim(view, object)),
         (&PERSISTENT_VOLUME, |_, view, object| storage::complete_volume(view, object)),
         (&VOLUME_ATTRIBUTES_CLASS, |_, view, object| storage::complete_attributes(view, object)),
@@ -101,14 +97,14 @@ fn terminating(kind: &Kind, namespace: &str, name: &str) -> ApiError {
 /// # Errors
 /// 403 where not.
 pub fn create(shared: &ServerState, view: &View, request: &Request, object: &Value) -> Result<Vec<Guard>, ApiError> {
-    authz::escalation(shared, request, object, None)?;
+    authorizer::escalation(shared, request, object, None)?;
     if std::ptr::eq(request.target.kind, &PRIORITY_CLASS) {
         pod::only_default(view, object)?;
     }
     if std::ptr::eq(request.target.kind, &CERTIFICATE_SIGNING_REQUEST) {
-        certificate::create(request, object)?;
+        certificates::create(request, object)?;
     }
-    devices::admin_access(view, request.target.kind, object)?;
+    dra_admin_access::admin_access(view, request.target.kind, object)?;
     let mut guards = restricted(shared, request, Some(object), None)?;
     pod_security::check(shared, view, request, object, None)?;
     if std::ptr::eq(request.target.kind, &PERSISTENT_VOLUME_CLAIM) {
@@ -128,12 +124,12 @@ pub fn update(
     old: &Value,
     new: &Value,
 ) -> Result<Vec<Guard>, ApiError> {
-    authz::escalation(shared, request, new, Some(old))?;
+    authorizer::escalation(shared, request, new, Some(old))?;
     if std::ptr::eq(request.target.kind, &PRIORITY_CLASS) {
         pod::only_default(view, new)?;
     }
     if std::ptr::eq(request.target.kind, &CERTIFICATE_SIGNING_REQUEST) {
-        certificate::update(shared, request, old, new)?;
+        certificates::update(shared, request, old, new)?;
     }
     let mut guards = restricted(shared, request, Some(new), Some(old))?;
     if std::ptr::eq(request.target.kind, &POD)
@@ -220,7 +216,7 @@ fn drivers_of(view: &View, pod: &Value) -> Vec<Value> {
 /// 403 where a kubelet asks for a token that none of its pods needs.
 pub(crate) async fn token(shared: &ServerState, request: &Request, asked: &Value) -> Result<(), ApiError> {
     let (user, write) = (&request.user, write(request, Some(asked), None));
-    let told = authz::ask(shared, user, |rules| rules.with_nodes(|index| restrict(user, &write, index))).await;
+    let told = authorizer::ask(shared, user, |rules| rules.with_nodes(|index| restrict(user, &write, index))).await;
     let refused = |why: String| ApiError::forbidden(request.target.kind, &request.target.name, why);
     told.map_err(|why| refused(why.0))?;
     if user.node_name().is_none() {
@@ -235,6 +231,6 @@ pub(crate) async fn token(shared: &ServerState, request: &Request, asked: &Value
     let Some(audience) = unmounted else { return Ok(()) };
     let (namespace, account) = (&request.target.namespace, &request.target.name);
     let right = Attributes::resource(user, audience::REQUEST, "", audience, namespace, account);
-    let told = authz::ask(shared, user, |rules| rules.ask(&right).is_allowed().then_some(()).ok_or(())).await;
+    let told = authorizer::ask(shared, user, |rules| rules.ask(&right).is_allowed().then_some(()).ok_or(())).await;
     told.map_err(|()| refused(audience::refusal(&user.name, audience)))
 }

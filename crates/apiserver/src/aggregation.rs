@@ -4,6 +4,8 @@
 //!
 //! Each API server looks for itself and writes down what has changed: they agree but for moments.
 
+pub(crate) mod proxy;
+
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use api::{
@@ -31,13 +33,12 @@ use tracing::debug;
 
 use crate::{
     client::Client,
-    documents::openapi::Document,
-    object,
-    outside::{Connection, Outside, Trust, exchange, send},
+    discovery::openapi::Document,
+    egress::{Connection, Outside, Trust, exchange, send},
+    object, resource_metrics,
     state::ServerState,
     status::ApiError,
-    streams::{aggregated, unreachable},
-    usage,
+    streams::unreachable,
 };
 
 /// Between two looks at servers that answer.
@@ -158,7 +159,7 @@ impl Remote {
             .header(header::ACCEPT, "application/json")
             .body(Full::new(Bytes::new()))
             .map_err(|error| ApiError::bad_request(error.to_string()))?;
-        *request.headers_mut() = aggregated::told(std::mem::take(request.headers_mut()), user);
+        *request.headers_mut() = proxy::told(std::mem::take(request.headers_mut()), user);
         let told = timeout(PATIENCE, async { send(self.connect(shared).await?, request).await }).await;
         let (code, body) = told.map_err(|_| unreachable("context deadline exceeded"))?.map_err(unreachable)?;
         if code.is_success() {
@@ -230,7 +231,7 @@ async fn look(shared: &Arc<ServerState>, view: &View) -> Option<Duration> {
         resources: told.as_ref().ok().map(|(resources, _)| resources.clone()),
         document: told.as_ref().ok().and_then(|(_, document)| document.clone()),
     }));
-    let own = usage::offer();
+    let own = resource_metrics::offer();
     if !offers.iter().any(|offer| (&offer.group, &offer.version) == (&own.group, &own.version)) {
         offers.push(own);
     }

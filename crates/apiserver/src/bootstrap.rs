@@ -28,8 +28,8 @@ use serde_json::{Value, json};
 
 use crate::{
     client::{Client, PatchType},
+    credentials::secrets::FrontProxy,
     object,
-    secrets::FrontProxy,
     server::ApiServer,
     status::ApiError,
 };

@@ -9,16 +9,16 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use crate::{
-    admission::pod_security::Remarks,
-    authz,
+    admission::plugins::pod_security::Remarks,
+    authorizer,
     conversion::Conversions,
     http::query::{Query, decode},
     object,
     pipeline::{self, Answer, BodyType, Items, Object, Request, User},
-    route::{self, Target, Verb},
+    request::route::{self, Target, Verb},
+    resource_metrics,
     state::ServerState,
     status::ApiError,
-    usage,
     verbs::watch::Feed,
 };
 
@@ -83,11 +83,11 @@ impl Client {
         let (plain, query) = path.split_once('?').unwrap_or((path, ""));
         let query = Query::parse(query);
         let info = RequestInfo::parse("GET", &decode(plain, false), &query.pairs().collect::<Vec<_>>());
-        authz::request(&self.shared, &info.attributes(&self.user)).await?;
+        authorizer::request(&self.shared, &info.attributes(&self.user)).await?;
         let segments = route::segments(plain);
         match self.shared.aggregation.of(&segments) {
             Some(remote) => remote.ask(&self.shared, &self.user, path).await,
-            None if usage::is_here(&segments) => usage::read(&self.shared, &info, &query).await,
+            None if resource_metrics::is_here(&segments) => resource_metrics::read(&self.shared, &info, &query).await,
             None => Err(ApiError::no_such_path()),
         }
     }

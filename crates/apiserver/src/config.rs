@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use auth::pod_security::Settings as PodSecurity;
 
-use crate::allocate::Pools;
+use crate::service_allocation::Pools;
 
 /// Settings of one API server. [`Config::default`] serves a cluster; [`Config::check`] names what is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

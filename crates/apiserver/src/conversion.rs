@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 use store::{Freshness, Record};
 
 use crate::{
+    egress::{Outside, Trust},
     object,
-    outside::{Outside, Trust},
     pipeline::{Answer, Object, Reply, Request},
     state::ServerState,
     status::ApiError,

@@ -2,10 +2,10 @@
 
 pub mod accept;
 pub mod body;
-mod by_name;
 pub mod connection;
 mod gather;
 pub mod listener;
 pub mod origin;
 pub mod query;
+mod sni;
 pub mod tls;

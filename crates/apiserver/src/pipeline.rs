@@ -10,14 +10,14 @@ use serde_json::Value;
 use store::{Record, Revision};
 
 use crate::{
-    admission::pod_security::Remarks,
-    authz,
+    admission::plugins::pod_security::Remarks,
+    authorizer,
     conversion::{self, Conversions},
+    credentials::client_certificates::Lease,
     http::query::Query,
-    route::{Target, Verb},
+    request::route::{Target, Verb},
     state::ServerState,
     status::ApiError,
-    trust::Lease,
     verbs::{self, watch::Feed},
 };
 
@@ -149,7 +149,7 @@ pub async fn run(shared: &Arc<ServerState>, request: Request) -> Result<Reply, A
     if !request.target.serves(request.verb) {
         return Err(ApiError::method_not_allowed());
     }
-    authz::resource(shared, &request).await?;
+    authorizer::resource(shared, &request).await?;
     answer(shared, request).await
 }
 

@@ -18,28 +18,30 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    aggregation,
-    allocate::{PoolError, Pools},
-    authz,
+    aggregation, authorizer,
     client::Client,
     config::{Config, ConfigError},
-    flow,
-    health::{Health, Probe},
+    credentials::{
+        client_certificates::Seen,
+        secrets::{FrontProxy, Secrets},
+        tokens::{Tokens, TokensError},
+    },
+    flow_control,
+    handler::HttpHandler,
     http::{
         connection::Timeouts,
         listener::{Acceptor, BoxStream, Stream},
         tls::{TlsError, server_config},
     },
-    metrics::Metrics,
-    records::Records,
-    secrets::{FrontProxy, Secrets},
-    serve::HttpHandler,
-    served,
-    state::ServerState,
+    monitoring::Records,
+    service_allocation::{PoolError, Pools},
+    state::{
+        ServerState, catalog,
+        health::{Health, Probe},
+        metrics::Metrics,
+    },
     status::ApiError,
     streams::Kubelets,
-    tokens::{Tokens, TokensError},
-    trust::Seen,
 };
 
 /// Between two looks for a quorum.
@@ -209,10 +211,10 @@ impl ApiServer {
 
 async fn follow(shared: Arc<ServerState>) {
     tokio::join!(
-        authz::follow(Arc::clone(&shared)),
-        served::follow(Arc::clone(&shared)),
+        authorizer::follow(Arc::clone(&shared)),
+        catalog::follow(Arc::clone(&shared)),
         aggregation::follow(Arc::clone(&shared)),
-        flow::follow(Arc::clone(&shared)),
+        flow_control::follow(Arc::clone(&shared)),
         shared.begun.expire()
     );
 }

@@ -1,5 +1,13 @@
 //! What all requests of one server share. Main type: [`ServerState`].
 
+pub mod catalog;
+pub mod health;
+pub mod metrics;
+mod pagination;
+pub mod policies;
+pub(crate) mod query_limits;
+pub mod webhooks;
+
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
@@ -7,24 +15,22 @@ use auth::certificate::Certificate;
 use store::Storage;
 use tokio_util::sync::CancellationToken;
 
+use self::{catalog::Catalogs, health::Health, metrics::Metrics, pagination::Begun};
 use crate::{
     aggregation,
-    allocate::Pools,
-    authz::Rules,
-    cache::Cache,
+    authorizer::Rules,
     config::Config,
-    flow::Flow,
-    health::Health,
-    metrics::Metrics,
-    page::Begun,
-    policies,
-    records::Archive,
-    secrets::FrontProxy,
-    served::Catalogs,
+    credentials::{
+        client_certificates::{Lease, Trust},
+        secrets::FrontProxy,
+        tokens::Tokens,
+    },
+    flow_control::Flow,
+    monitoring::Archive,
+    resource_metrics,
+    response::cache::Cache,
+    service_allocation::Pools,
     streams::Streams,
-    tokens::Tokens,
-    trust::{Lease, Trust},
-    usage, webhooks,
 };
 
 /// State of one server.
@@ -51,7 +57,7 @@ pub struct ServerState {
     /// API groups that other servers answer for.
     pub(crate) aggregation: aggregation::Registry,
     /// What nodes and pods use.
-    pub(crate) usage: usage::Asked,
+    pub(crate) usage: resource_metrics::Asked,
     /// How those know this one.
     pub(crate) front_proxy: ArcSwapOption<FrontProxy>,
     /// Counters.
@@ -69,7 +75,7 @@ pub struct ServerState {
     /// What Services are given.
     pub pools: Pools,
     /// Where writers that a quota counts wait for their turn.
-    pub lanes: crate::admission::quota::QuotaLocks,
+    pub lanes: crate::admission::plugins::resource_quota::QuotaLocks,
     /// Ends what lasts when the server stops.
     pub closing: CancellationToken,
     /// The CA clients pin, in PEM.
@@ -119,7 +125,7 @@ impl ServerState {
             catalogs: Catalogs::default(),
             webhooks: webhooks::Registry::default(),
             aggregation: aggregation::Registry::default(),
-            usage: usage::Asked::default(),
+            usage: resource_metrics::Asked::default(),
             front_proxy: ArcSwapOption::empty(),
             metrics: Metrics::default(),
             streams: Streams::default(),
@@ -128,7 +134,7 @@ impl ServerState {
             flow: Flow::new(config.max_reads_in_flight, config.max_writes_in_flight),
             policies: policies::Registry::default(),
             pools,
-            lanes: crate::admission::quota::QuotaLocks::default(),
+            lanes: crate::admission::plugins::resource_quota::QuotaLocks::default(),
             closing: CancellationToken::new(),
             config,
             serving_ca_pem,

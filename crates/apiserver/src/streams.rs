@@ -5,24 +5,23 @@
 //! An upgraded connection lives beside the HTTP server until either side ends it, `IDLE_TIMEOUT` passes without a byte,
 //! or the server stops. Buffers are a few frames in each direction: a slow reader slows the writer.
 
-pub(crate) mod aggregated;
-mod command;
+pub(crate) mod container;
 pub mod direct;
 pub(crate) mod events;
-mod forward;
+mod exec;
 #[doc(hidden)]
 pub mod fuzz;
 mod log;
 mod messages;
-mod place;
-mod proxy;
-
-pub(crate) use proxy::{service, unreachable};
-pub(crate) use upgrade::is_websocket;
+mod port_forward;
+pub(crate) mod proxy;
 mod session;
 mod spdy;
 mod upgrade;
 mod websocket;
+
+pub(crate) use proxy::{service, unreachable};
+pub(crate) use upgrade::is_websocket;
 
 use std::{
     sync::{Arc, OnceLock},
@@ -43,16 +42,15 @@ use tokio::{
 };
 
 use crate::{
-    admission::pod_security::Remarks,
+    admission::{plugins::pod_security::Remarks, webhooks},
     conversion::Conversions,
+    credentials::client_certificates::Lease,
+    handler::Head,
     http::body::ReplyBody,
     pipeline::{BodyType, Request, User},
-    route::{PROXY, Target, Verb},
-    serve::Head,
+    request::route::{PROXY, Target, Verb},
     state::ServerState,
     status::ApiError,
-    trust::Lease,
-    webhooks,
 };
 
 /// Streams open at once: each takes some 100 KiB when busy.
@@ -199,7 +197,7 @@ pub trait Kubelets: Send + Sync + 'static {
 /// What streams share.
 pub struct Streams {
     kubelets: OnceLock<Arc<dyn Kubelets>>,
-    places: Arc<Semaphore>,
+    pub(crate) places: Arc<Semaphore>,
 }
 
 impl std::fmt::Debug for Streams {
@@ -289,8 +287,8 @@ pub(crate) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Resul
     connect(shared, &asked).await?;
     match asked.target.sub.map(|sub| sub.name) {
         Some("log") => log::answer(shared, asked).await,
-        Some("portforward") => forward::answer(shared, asked).await,
+        Some("portforward") => port_forward::answer(shared, asked).await,
         Some(PROXY) => proxy::answer(shared, asked).await,
-        _ => command::answer(shared, asked).await,
+        _ => exec::answer(shared, asked).await,
     }
 }

@@ -6,28 +6,31 @@ use api::kinds::{component_status::COMPONENT_STATUS, pod::binding::BINDING};
 
 use crate::{
     pipeline::{Reply, Request},
-    reviews,
-    route::Verb,
+    request::route::Verb,
     state::ServerState,
     status::ApiError,
-    token_request,
 };
-
-pub mod watch;
 
 mod apply;
 pub(crate) mod binding;
 mod collection;
+pub mod commit;
 mod component_status;
 mod create;
 mod delete;
 mod eviction;
 mod get;
+mod lifecycle;
 pub(crate) mod list;
+pub mod managed_fields;
 mod patch;
+pub mod resource_version;
+pub mod reviews;
 mod scale;
+pub mod token_request;
 pub(crate) mod update;
 mod upsert;
+pub mod watch;
 
 /// Answers an authorized request. Only a GET is in the request's own future: with all that a write may have to do it would be many times as
 /// large, and moved with every request.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::{kinds::Kind, meta};
 use apiserver::ApiError;
 use apiserver::client::PatchType;
-use apiserver::route::Verb;
+use apiserver::request::route::Verb;
 use serde_json::Value;
 use tracing::debug;
 

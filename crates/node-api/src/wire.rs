@@ -5,7 +5,7 @@ use api::kinds::{self, Kind};
 use api::status::Status;
 use apiserver::ApiError;
 use apiserver::client::PatchType;
-use apiserver::route::Verb;
+use apiserver::request::route::Verb;
 use auth::User;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -15,8 +15,8 @@ use rustls::{
     sign::{CertifiedKey, SingleCertAndKey},
 };
 
-use super::by_name::ByName;
-use crate::secrets::Secrets;
+use super::sni::ByName;
+use crate::credentials::secrets::Secrets;
 
 /// Protocols offered, best first.
 const ALPN: [&[u8]; 2] = [b"h2", b"http/1.1"];

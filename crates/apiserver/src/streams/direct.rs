@@ -8,10 +8,10 @@ use hyper::upgrade::OnUpgrade;
 use serde_json::Value;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Command, Kubelets, Place, command, forward, log, place, upgrade::Way};
+use super::{Command, Kubelets, Place, container, exec, log, port_forward, upgrade::Way};
 use crate::{
+    handler::Head,
     http::{body::ReplyBody, query::Query},
-    serve::Head,
     status::ApiError,
 };
 
@@ -54,7 +54,7 @@ pub async fn log(
 /// # Errors
 /// Where the pod has no such container.
 pub fn place(pod: &Value, container: &str) -> Result<Place, ApiError> {
-    if container.is_empty() { Ok(place::whole(pod)) } else { place::find(pod, Some(container)) }
+    if container.is_empty() { Ok(container::whole(pod)) } else { container::find(pod, Some(container)) }
 }
 
 /// Connects a client, and gives what it is told.
@@ -76,13 +76,13 @@ pub fn connect(
         Wanted::Exec(command) => (true, command),
         Wanted::Attach(command) => (false, command),
         Wanted::Forward => {
-            let (way, ports, response) = forward::agree(&head)?;
-            forward::carry(client(way), kubelets, place, ports);
+            let (way, ports, response) = port_forward::agree(&head)?;
+            port_forward::carry(client(way), kubelets, place, ports);
             return Ok(response);
         }
     };
-    command::check(&command, runs)?;
-    let (way, response) = command::agree(&head)?;
-    command::carry(client(way), kubelets, place, (runs, command));
+    exec::check(&command, runs)?;
+    let (way, response) = exec::agree(&head)?;
+    exec::carry(client(way), kubelets, place, (runs, command));
     Ok(response)
 }

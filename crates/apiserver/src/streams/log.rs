@@ -18,13 +18,13 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use super::{
-    Asked, Kubelets, LogOptions, Place, StreamError,
+    Asked, Kubelets, LogOptions, Place, StreamError, container,
     messages::{self, Form},
-    place, upgrade,
+    upgrade,
 };
 use crate::{
+    handler::plain,
     http::{body::ReplyBody, query::Query},
-    serve::plain,
     state::ServerState,
     status::ApiError,
 };
@@ -36,8 +36,8 @@ const STREAMS: [&str; 3] = ["All", "Stdout", "Stderr"];
 pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
     let query = &asked.head.query;
     let options = options(query, &asked.target.name, clock::now())?;
-    let pod = place::pod(shared, &asked.target).await?;
-    let place = place::find(&pod, query.get("container"))?;
+    let pod = container::pod(shared, &asked.target).await?;
+    let place = container::find(&pod, query.get("container"))?;
     if place.node.is_empty() {
         return Ok(empty());
     }
@@ -88,7 +88,7 @@ pub(super) async fn text_of(
     query: &Query,
 ) -> Result<Response<ReplyBody>, ApiError> {
     let options = options(query, text(pod, "/metadata/name"), clock::now())?;
-    let place = place::find(pod, Some(container))?;
+    let place = container::find(pod, Some(container))?;
     let log = open(kubelets, pod, &place, options, query.flag("previous")).await?;
     Ok(plain(200, "text/plain", ReplyBody::Stream(log)))
 }
@@ -155,7 +155,7 @@ fn time(text: &str) -> Result<Timestamp, ApiError> {
 
 /// The container that ran before.
 fn previous(pod: &Value, container: &str) -> Result<String, ApiError> {
-    let status = place::status(pod, container).ok_or_else(|| unavailable(pod, container))?;
+    let status = container::status(pod, container).ok_or_else(|| unavailable(pod, container))?;
     match text(status, "/lastState/terminated/containerID") {
         "" => {
             let name = text(pod, "/metadata/name");
@@ -167,7 +167,7 @@ fn previous(pod: &Value, container: &str) -> Result<String, ApiError> {
 
 /// Why a container has not printed anything yet.
 fn waiting(pod: &Value, container: &str) -> ApiError {
-    let Some(status) = place::status(pod, container) else { return unavailable(pod, container) };
+    let Some(status) = container::status(pod, container) else { return unavailable(pod, container) };
     let what = format!("container {container:?} in pod {:?}", text(pod, "/metadata/name"));
     ApiError::bad_request(match text(status, "/state/waiting/reason") {
         "" if status.pointer("/state/terminated").is_some() => format!("{what} is terminated"),

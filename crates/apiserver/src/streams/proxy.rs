@@ -5,12 +5,11 @@
 //! The bytes travel as forwarded ports do; neither body is held. An upgraded connection is joined to the pod's. Leaves out:
 //! `X-Forwarded-For`, since a client's address is not known behind a pipe.
 
-mod backend;
-pub(super) mod headers;
+pub(crate) mod headers;
 mod links;
 mod page;
 mod path;
-pub(super) mod relay;
+pub(crate) mod relay;
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,13 +20,15 @@ use hyper_util::rt::TokioIo;
 use tokio::{net::TcpStream, sync::OwnedSemaphorePermit, time::timeout};
 use tokio_rustls::TlsConnector;
 
-use self::{
-    backend::{Backend, Server},
-    headers::Asked as Headers,
-    path::Place,
-};
+use self::{headers::Asked as Headers, path::Place};
 use super::{Asked, Duplex, IDLE_TIMEOUT};
-use crate::{http::body::ReplyBody, serve::header_value, state::ServerState, status::ApiError};
+use crate::{
+    egress::backend::{self, Backend, Server},
+    handler::header_value,
+    http::body::ReplyBody,
+    state::ServerState,
+    status::ApiError,
+};
 
 /// Bytes of a pod's answer's head, and of what is read of it at once.
 const HEAD_BYTES: usize = 64 << 10;
@@ -84,7 +85,7 @@ struct Kept {
 ///
 /// # Errors
 /// 503 where there is no answer.
-pub(super) async fn send(
+pub(crate) async fn send(
     shared: &ServerState,
     connection: impl Duplex + 'static,
     request: Request<Incoming>,

@@ -5,8 +5,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 use super::websocket;
 use crate::{
+    handler::{Head, header_value},
     http::body::ReplyBody,
-    serve::{Head, header_value},
     status::ApiError,
 };
 

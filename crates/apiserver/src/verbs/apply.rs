@@ -10,14 +10,12 @@ use api::{
 use serde_json::Value;
 
 use super::{
-    create,
+    create, managed_fields,
     upsert::{self, Ways},
 };
 use crate::{
-    decode,
-    options::WriteOptions,
-    ownership,
     pipeline::{Reply, Request},
+    request::{decode, options::WriteOptions},
     state::ServerState,
     status::ApiError,
 };
@@ -36,7 +34,7 @@ pub(super) async fn answer(
     let (mut config, warnings) = decode::object(request, options.validation)?;
     decode::check_place(&request.target, &mut config)?;
     let ways = Ways {
-        change: |old: &Value| ownership::applied(request, options, Some(old), &config),
+        change: |old: &Value| managed_fields::applied(request, options, Some(old), &config),
         make: |uid: &str| made(request, options, &config, uid),
         // Whose a field is has been said by then.
         changed: |_, _, _, _| Ok(()),
@@ -53,7 +51,7 @@ fn made(request: &Request, options: &WriteOptions, config: &Value, uid: &str) ->
     if target.sub.is_some() || !meta::uid(config).is_empty() {
         return Err(ApiError::not_found(target.kind, &target.name));
     }
-    let new = ownership::applied(request, options, None, config)?;
+    let new = managed_fields::applied(request, options, None, config)?;
     let entries = meta::get(&new).and_then(|m| m.get("managedFields")).cloned();
     let mut new = create::prepare(request, new, uid)?;
     meta::set(&mut new, "managedFields", entries);

@@ -20,14 +20,14 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use store::{Guard, View};
 
+use super::commit::{self, Step, Write};
 use crate::{
-    commit::{self, Step, Write},
-    decode, object,
-    options::WriteOptions,
+    admission::webhooks,
+    object,
     pipeline::{Object, Reply, Request},
+    request::{decode, options::WriteOptions},
     state::ServerState,
     status::ApiError,
-    webhooks,
 };
 
 /// Labels of a node that its pods inherit.

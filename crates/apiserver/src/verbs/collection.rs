@@ -7,10 +7,12 @@ use store::Freshness;
 use super::{delete, list};
 use crate::{
     object,
-    options::DeleteOptions,
     pipeline::{Answer, Items, Reply, Request},
-    route::{Target, Verb},
-    select::Selection,
+    request::{
+        options::DeleteOptions,
+        route::{Target, Verb},
+        selectors::Selection,
+    },
     state::ServerState,
     status::ApiError,
 };

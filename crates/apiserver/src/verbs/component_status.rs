@@ -8,7 +8,7 @@ use store::{Freshness, Op, Revision};
 use crate::{
     object,
     pipeline::{Answer, Items, Object, Reply, Request},
-    route::Verb,
+    request::route::Verb,
     state::ServerState,
     status::ApiError,
 };

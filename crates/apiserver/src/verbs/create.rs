@@ -9,16 +9,18 @@ use api::{
 use serde_json::Value;
 use store::{Guard, View};
 
-use crate::{
-    admission, allocate,
+use super::{
     commit::{self, Step, Write},
-    decode, object,
-    options::WriteOptions,
-    ownership,
+    managed_fields,
+};
+use crate::{
+    admission::{self, webhooks::Attention},
+    object,
     pipeline::{Answer, Object, Reply, Request},
+    request::{decode, options::WriteOptions},
+    service_allocation,
     state::ServerState,
     status::ApiError,
-    webhooks::Attention,
 };
 
 /// Names drawn for one `generateName` before the client is told to try again; upstream draws eight.
@@ -45,7 +47,7 @@ pub(crate) async fn create(
     }
     let generated = meta::name(&object).is_empty() && !meta::generate_name(&object).is_empty();
     let mut object = prepare(request, object, &object::uid())?;
-    admission::certificate::identify(request, &mut object);
+    admission::plugins::certificates::identify(request, &mut object);
     if !generated {
         return create_named(shared, request, options, object).await;
     }
@@ -70,17 +72,17 @@ async fn create_named(
     let kind = request.target.kind;
     // What no other object has a say in is finished once, whatever happens meanwhile.
     let early = admission::completion(kind).is_none() && kind.hooks.custom.is_none_or(|custom| !custom.converts);
-    let early = early.then(|| finish(request, options, object.clone(), ownership::created)).transpose()?;
+    let early = early.then(|| finish(request, options, object.clone(), managed_fields::created)).transpose()?;
     let contended = || ApiError::contended(kind, meta::name(&object));
     let settle = |view: &View, changed: Option<&Value>| match (&early, changed) {
         (Some(object), None) => decide(shared, view, request, object, Vec::new()),
         (_, changed) => {
             let object = changed.unwrap_or(&object).clone();
-            complete_and_decide(shared, view, request, options, object, ownership::created)
+            complete_and_decide(shared, view, request, options, object, managed_fields::created)
         }
     };
-    admission::account::await_default(shared, kind, &object).await;
-    let _turn = admission::quota::turn(shared, kind, meta::namespace(&object)).await?;
+    admission::plugins::service_account::default_account::await_default(shared, kind, &object).await;
+    let _turn = admission::plugins::resource_quota::turn(shared, kind, meta::namespace(&object)).await?;
     let attention = Some(Attention::new(request, false, options.dry_run));
     let made = commit::attended(shared, options.terms(), contended, attention, settle).await;
     made.map(|reply| unversioned(kind, options, reply))
@@ -176,10 +178,10 @@ fn decide(
     }
     guards.extend(admission::create(shared, view, request, object)?);
     guards.push(Guard::Absent(Arc::clone(&key)));
-    let (unchanged, counted) = admission::quota::charge(view, request, kind, None, object)?;
+    let (unchanged, counted) = admission::plugins::resource_quota::charge(view, request, kind, None, object)?;
     guards.extend(unchanged);
     let mut object = Cow::Borrowed(object);
-    let (held, given) = allocate::written(&shared.pools, view, request.now, kind, None, &mut object)?;
+    let (held, given) = service_allocation::written(&shared.pools, view, request.now, kind, None, &mut object)?;
     guards.extend(held);
     let reply = Box::new(|revision, ops: Vec<store::Op>| {
         let record = ops.into_iter().find_map(|op| object::record(op, None, revision));

@@ -7,15 +7,18 @@ use api::{kinds::Kind, meta, status::Status};
 use serde_json::{Value, json};
 use store::{Guard, Op, Record, View};
 
-use crate::{
-    admission, allocate,
+use super::{
     commit::{self, Step, Terms, Write},
-    lifecycle, object,
-    options::{DeleteOptions, Propagation},
+    lifecycle,
+};
+use crate::{
+    admission::{self, webhooks::Attention},
+    object,
     pipeline::{Object, Reply, Request},
+    request::options::{DeleteOptions, Propagation},
+    service_allocation,
     state::ServerState,
     status::{ApiError, resource},
-    webhooks::Attention,
 };
 
 /// Finalizer that keeps dependents.
@@ -77,7 +80,7 @@ pub(super) fn step(
     }
     if lifecycle::end(kind, &mut new, options.grace_seconds, request.now) {
         let mut ops = vec![Op::Delete(Arc::clone(&record.key))];
-        ops.extend(allocate::removed(kind, &old));
+        ops.extend(service_allocation::removed(kind, &old));
         let reply = if is_returned(kind) { returned(new) } else { removed(kind, &old) };
         return Ok(Step::Write(Write { guards, ops, reply }));
     }

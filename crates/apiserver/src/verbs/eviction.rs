@@ -13,20 +13,25 @@ use api::{
 use serde_json::Value;
 use store::{Freshness, Guard, View};
 
-use super::{binding::success, delete};
-use crate::{
+use self::budget::{Budget, Verdict};
+use super::{
+    binding::success,
     commit::{self, Step, Terms},
-    decode, object,
-    options::{DeleteOptions, WriteOptions},
+    delete,
+};
+use crate::{
+    admission::webhooks,
+    object,
     pipeline::{Reply, Request},
+    request::{
+        decode,
+        options::{DeleteOptions, WriteOptions},
+    },
     state::ServerState,
     status::ApiError,
-    webhooks,
 };
 
 mod budget;
-
-use budget::{Budget, Verdict};
 
 /// Told on the pod while it ends.
 const CONDITION: Condition<'static> = Condition {

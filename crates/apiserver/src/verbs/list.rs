@@ -7,14 +7,13 @@ use api::kinds::Kind;
 use jiff::Timestamp;
 use store::{Freshness, Record, Revision, View};
 
+use super::resource_version::{self, Wanted};
 use crate::{
     conversion,
-    page::Place,
     pipeline::{Answer, Items, Reply, Request},
-    select::Selection,
+    request::{continue_token::Place, selectors::Selection},
     state::ServerState,
     status::ApiError,
-    version::{self, Wanted},
 };
 
 /// Answers with what the selectors take.
@@ -28,7 +27,7 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
         shared.begun.keep(&view);
     }
     let stale = request.query.get("resourceVersion") == Some("0");
-    let warnings = stale.then(|| version::age_warning(shared)).flatten();
+    let warnings = stale.then(|| resource_version::age_warning(shared)).flatten();
     Ok(Reply { code: 200, answer: Answer::List(items), warnings: warnings.into_iter().collect() })
 }
 
@@ -46,7 +45,7 @@ async fn start(
     request: &Request,
     selection: &Selection,
 ) -> Result<(View, Option<Place>), ApiError> {
-    let wanted = version::of_list(&request.query)?;
+    let wanted = resource_version::of_list(&request.query)?;
     let Some(token) = request.query.get("continue") else {
         return Ok((view(shared, wanted).await?, None));
     };

@@ -10,12 +10,10 @@ use api::{
 };
 use serde_json::Value;
 
-use super::update;
+use super::{managed_fields, update};
 use crate::{
-    decode,
-    options::WriteOptions,
-    ownership,
     pipeline::{BodyType, Reply, Request},
+    request::{decode, options::WriteOptions},
     state::ServerState,
     status::ApiError,
 };
@@ -44,7 +42,7 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
         *warnings.lock() = told;
         Ok(new)
     };
-    let reply = update::change(shared, &request, &options, change, ownership::updated).await?;
+    let reply = update::change(shared, &request, &options, change, managed_fields::updated).await?;
     Ok(reply.warn(warnings.into_inner()))
 }
 

@@ -11,13 +11,11 @@ use api::{
 };
 use serde_json::Value;
 
-use super::{get, update};
+use super::{get, managed_fields, update};
 use crate::{
-    conversion, decode, object,
-    options::WriteOptions,
-    ownership,
+    conversion, object,
     pipeline::{Answer, BodyType, Object, Reply, Request},
-    route::Verb,
+    request::{decode, options::WriteOptions, route::Verb},
     state::ServerState,
     status::ApiError,
 };
@@ -45,7 +43,7 @@ async fn replace(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, 
     decode::check_place(&request.target, &mut wanted)?;
     check(&wanted, &request.target.name)?;
     let change = |old: &Value| Ok(scaled(request.target.kind, old, &wanted));
-    update::change(shared, request, &options, change, ownership::updated).await.map(|reply| reply.warn(warnings))
+    update::change(shared, request, &options, change, managed_fields::updated).await.map(|reply| reply.warn(warnings))
 }
 
 async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, ApiError> {
@@ -55,7 +53,7 @@ async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, Ap
         check(&wanted, &request.target.name)?;
         Ok(scaled(request.target.kind, old, &wanted))
     };
-    update::change(shared, request, &options, change, ownership::updated).await
+    update::change(shared, request, &options, change, managed_fields::updated).await
 }
 
 /// The scale that a patch makes of the present one. Applied configurations are merged: a scale has one field to own.

@@ -12,19 +12,18 @@ use serde_json::Value;
 use store::{Guard, Op, Record, View};
 
 use super::{
-    create,
+    commit::{self, Step, Write},
+    create, lifecycle, managed_fields,
     upsert::{self, Ways},
 };
 use crate::{
-    admission, allocate,
-    commit::{self, Step, Write},
-    decode, lifecycle, object,
-    options::WriteOptions,
-    ownership,
+    admission::{self, webhooks::Attention},
+    object,
     pipeline::{Object, Reply, Request},
+    request::{decode, options::WriteOptions},
+    service_allocation,
     state::ServerState,
     status::ApiError,
-    webhooks::Attention,
 };
 
 /// Decodes and replaces.
@@ -34,11 +33,11 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     decode::check_place(&request.target, &mut object)?;
     let change = |_: &Value| Ok(object.clone());
     if !request.target.kind.hooks.create_on_update || request.target.sub.is_some() {
-        let reply = self::change(shared, &request, &options, change, ownership::updated).await?;
+        let reply = self::change(shared, &request, &options, change, managed_fields::updated).await?;
         return Ok(reply.warn(warnings));
     }
     let make = |uid: &str| made(&request, object.clone(), uid);
-    let ways = Ways { change, make, changed: ownership::updated, made: ownership::created };
+    let ways = Ways { change, make, changed: managed_fields::updated, made: managed_fields::created };
     let reply = upsert::answer(shared, &request, &options, ways).await?;
     let told = if reply.code == 201 { (request.target.kind.hooks.warnings)(&object) } else { Vec::new() };
     Ok(reply.warn(warnings).warn(told))
@@ -89,8 +88,12 @@ pub(crate) async fn change(
     let target = &request.target;
     let key = object::key(target.kind, &target.namespace, &target.name);
     let contended = || ApiError::contended(target.kind, &target.name);
-    let grows = admission::quota::grows(target.kind, target.sub.map_or("", |sub| sub.name));
-    let _turn = if grows { admission::quota::turn(shared, target.kind, &target.namespace).await? } else { None };
+    let grows = admission::plugins::resource_quota::grows(target.kind, target.sub.map_or("", |sub| sub.name));
+    let _turn = if grows {
+        admission::plugins::resource_quota::turn(shared, target.kind, &target.namespace).await?
+    } else {
+        None
+    };
     let decide = |view: &View, changed: Option<&Value>| {
         let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
         let old = request.served(record)?;
@@ -158,14 +161,14 @@ pub(super) fn step(
     guards.push(Guard::Unchanged(Arc::clone(&record.key), record.modified));
     if meta::is_being_deleted(&new) && !lifecycle::pending(kind, &new) {
         let mut ops = vec![Op::Delete(Arc::clone(&record.key))];
-        ops.extend(allocate::removed(kind, old));
+        ops.extend(service_allocation::removed(kind, old));
         return Ok(Step::Finalize(Write { guards, ops, reply: gone(new.clone()) }, new));
     }
     let told = warnings(request, old, &new);
-    let (unchanged, counted) = admission::quota::charge(view, request, kind, Some(old), &new)?;
+    let (unchanged, counted) = admission::plugins::resource_quota::charge(view, request, kind, Some(old), &new)?;
     guards.extend(unchanged);
     let mut new = Cow::Owned(new);
-    let (held, given) = allocate::written(&shared.pools, view, request.now, kind, Some(old), &mut new)?;
+    let (held, given) = service_allocation::written(&shared.pools, view, request.now, kind, Some(old), &mut new)?;
     guards.extend(held);
     request.to_storage(new.to_mut())?;
     decode::check_depth(kind, &new, Some(old))?;

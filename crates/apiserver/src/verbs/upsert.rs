@@ -5,17 +5,15 @@ use std::sync::Arc;
 use serde_json::Value;
 use store::{Freshness, View};
 
-use super::{create, update};
+use super::{commit, create, update};
 use crate::{
-    admission,
-    authz::{self, Rules},
-    commit, object,
-    options::WriteOptions,
+    admission::{self, webhooks::Attention},
+    authorizer::{self, Rules},
+    object,
     pipeline::{Reply, Request},
-    route::Verb,
+    request::{options::WriteOptions, route::Verb},
     state::ServerState,
     status::ApiError,
-    webhooks::Attention,
 };
 
 /// What is made of either.
@@ -52,7 +50,7 @@ where
     };
     if shared.storage.read(Freshness::Any).await?.get(&key).is_none() {
         // Asked before it is decided, since a right that was granted a moment ago may have to be waited for.
-        authz::ask(shared, &request.user, may_create).await?;
+        authorizer::ask(shared, &request.user, may_create).await?;
     }
     let decide = |view: &View, attended: Option<&Value>| match view.get(&key) {
         Some(record) => {
@@ -67,7 +65,7 @@ where
             create::complete_and_decide(shared, view, request, options, new, ways.made)
         }
     };
-    let _turn = admission::quota::turn(shared, target.kind, &target.namespace).await?;
+    let _turn = admission::plugins::resource_quota::turn(shared, target.kind, &target.namespace).await?;
     let attention = Some(Attention::new(request, false, options.dry_run));
     let reply = commit::attended(shared, options.terms(), contended, attention, decide).await?;
     Ok(create::unversioned(target.kind, options, reply))

@@ -10,15 +10,14 @@ use futures::{FutureExt, StreamExt, future::BoxFuture};
 use store::{Event, Freshness, Record, Revision, View, Watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
+use super::{list, resource_version};
 use crate::{
     conversion,
     http::query::Query,
     pipeline::{Answer, Reply, Request},
-    select::Selection,
+    request::selectors::Selection,
     state::ServerState,
     status::ApiError,
-    verbs::list,
-    version,
 };
 
 /// Bytes of objects from which on no more are handed over with them: a watcher that does not read holds what was rendered for it.
@@ -106,18 +105,18 @@ async fn start(shared: &Arc<ServerState>, query: &Query) -> Result<Start, ApiErr
     match (streaming, query.get("resourceVersionMatch")) {
         (None, Some(_)) => {
             let why = "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided";
-            return Err(version::refuse("resourceVersionMatch", why));
+            return Err(resource_version::refuse("resourceVersionMatch", why));
         }
         (Some(_), rule) if rule != Some("NotOlderThan") => {
             let why = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan";
-            return Err(version::refuse("resourceVersionMatch", why));
+            return Err(resource_version::refuse("resourceVersionMatch", why));
         }
         _ => {}
     }
-    let asked = query.get("resourceVersion").map(version::parse).transpose()?;
+    let asked = query.get("resourceVersion").map(resource_version::parse).transpose()?;
     let from_now = asked.is_none_or(|r| r == Revision(0));
     if streaming == Some(true) || (streaming.is_none() && from_now) {
-        let view = shared.storage.read(version::freshness(query.get("resourceVersion"))?).await?;
+        let view = shared.storage.read(resource_version::freshness(query.get("resourceVersion"))?).await?;
         return Ok(Start { after: view.revision(), initial: Some(view), announced: streaming == Some(true) });
     }
     let after = match asked.filter(|_| !from_now) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use apiserver::records::{Node, Question, Records, RecordsError};
+use apiserver::monitoring::{Node, Question, Records, RecordsError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream::BoxStream};

@@ -60,7 +60,7 @@ async fn all_paths(admin: &mut Connection) -> BTreeSet<String> {
 }
 
 fn monitoring_paths() -> impl Iterator<Item = String> {
-    apiserver::records::paths().flat_map(|path| match path.ends_with('/') {
+    apiserver::monitoring::paths().flat_map(|path| match path.ends_with('/') {
         true => MONITORING_APIS.iter().map(|api| format!("{path}{api}?query=vector(1)")).collect(),
         false => vec![path.to_owned()],
     })

@@ -3,8 +3,7 @@
 use api::selector::Labels;
 use apiserver::{
     http::{accept, query::Query},
-    page::Place,
-    route,
+    request::{continue_token::Place, route},
 };
 
 use super::{text, texts};

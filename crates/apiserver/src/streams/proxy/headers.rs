@@ -4,10 +4,10 @@
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use super::path::Place;
-use crate::{serve::header_value, streams::TOKEN_PROTOCOL};
+use crate::{handler::header_value, streams::TOKEN_PROTOCOL};
 
 /// What answers say of themselves, unless the pod says otherwise.
-pub(super) const UNCACHED: &str = "no-cache, private";
+pub(crate) const UNCACHED: &str = "no-cache, private";
 
 /// Of one connection, beside those that `Connection` names.
 const HOPS: [&str; 9] = [
@@ -32,15 +32,15 @@ const IMPERSONATE: &str = "impersonate-";
 const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
 
 /// Headers of a request.
-pub(in crate::streams) struct Asked {
+pub(crate) struct Asked {
     rest: HeaderMap,
     /// The protocol that the client wants instead of HTTP.
-    pub(in crate::streams) upgrade: Option<HeaderValue>,
+    pub(crate) upgrade: Option<HeaderValue>,
 }
 
 impl Asked {
     /// Takes a client's headers apart; `can`: its connection can change its protocol.
-    pub(in crate::streams) fn of(headers: &HeaderMap, can: bool) -> Self {
+    pub(crate) fn of(headers: &HeaderMap, can: bool) -> Self {
         let wants = tokens(headers, header::CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"));
         let upgrade = headers.get(header::UPGRADE).filter(|_| wants && can).cloned();
         let mut rest = headers.clone();
@@ -60,7 +60,7 @@ impl Asked {
     }
 
     /// What another server reads.
-    pub(in crate::streams) fn for_server(self, host: &str) -> HeaderMap {
+    pub(crate) fn for_server(self, host: &str) -> HeaderMap {
         let Self { rest: mut headers, upgrade } = self;
         headers.insert(header::HOST, header_value(host));
         if let Some(upgrade) = upgrade {
@@ -72,11 +72,7 @@ impl Asked {
 }
 
 /// What the client reads of a pod's headers; `upgrades`: HTTP ends here.
-pub(in crate::streams) fn for_client(
-    mut headers: HeaderMap,
-    upgrades: bool,
-    location: impl FnOnce(&str) -> String,
-) -> HeaderMap {
+pub(crate) fn for_client(mut headers: HeaderMap, upgrades: bool, location: impl FnOnce(&str) -> String) -> HeaderMap {
     let upgrade = headers.get(header::UPGRADE).filter(|_| upgrades).cloned();
     drop_hops(&mut headers);
     if let Some(upgrade) = upgrade {

@@ -17,17 +17,18 @@ use tokio::{
 };
 use tracing::debug;
 
-use super::{
-    super::{IDLE_TIMEOUT, session::Idle},
-    Kept,
+use super::Kept;
+use crate::{
+    credentials::client_certificates::Lease,
+    http::body::ReplyBody,
+    streams::{IDLE_TIMEOUT, session::Idle},
 };
-use crate::{http::body::ReplyBody, trust::Lease};
 
 /// Bytes read at once of a connection.
 const READ_BYTES: usize = 32 << 10;
 
 /// The body of a pod's answer, as it comes.
-pub(in crate::streams) fn body(lease: Lease, mut response: Response<Incoming>) -> ReplyBody {
+pub(crate) fn body(lease: Lease, mut response: Response<Incoming>) -> ReplyBody {
     let kept = response.extensions_mut().remove::<Arc<Kept>>();
     let body = response.into_body();
     if body.is_end_stream() {
@@ -63,7 +64,7 @@ async fn next(body: &mut Incoming, ended: &mut BoxFuture<'static, ()>) -> io::Re
 }
 
 /// Joins the client's connection to the pod's, once both are HTTP's no longer.
-pub(in crate::streams) fn join(lease: Lease, client: OnUpgrade, mut response: Response<Incoming>) -> ReplyBody {
+pub(crate) fn join(lease: Lease, client: OnUpgrade, mut response: Response<Incoming>) -> ReplyBody {
     let kept = response.extensions_mut().remove::<Arc<Kept>>();
     let pod = hyper::upgrade::on(response);
     tokio::spawn(async move {

@@ -1,0 +1,64 @@
+//! Who may ask for certificates, approve and sign them (CertificateSubjectRestriction, CertificateApproval, CertificateSigning).
+
+use api::{
+    kinds::{
+        certificate_signing_request::{APPROVAL, CERTIFICATE_SIGNING_REQUEST, is, read},
+        read::text,
+    },
+    meta,
+};
+use auth::Attributes;
+use serde_json::{Value, json};
+
+use crate::{pipeline::Request, state::ServerState, status::ApiError};
+
+/// The signer whose certificates the API server believes.
+const CLIENTS: &str = "kubernetes.io/kube-apiserver-client";
+
+/// Who asks is noted, whatever the request says.
+pub(crate) fn identify(request: &Request, object: &mut Value) {
+    if !std::ptr::eq(request.target.kind, &CERTIFICATE_SIGNING_REQUEST) || !object["spec"].is_object() {
+        return;
+    }
+    let user = &request.user;
+    object["spec"]["username"] = user.name.as_str().into();
+    object["spec"]["groups"] = json!(user.groups);
+    for (field, value) in [("uid", json!(user.uid)), ("extra", json!(user.extra))] {
+        match value == "" || value == json!({}) {
+            true => _ = object["spec"].as_object_mut().map(|spec| spec.remove(field)),
+            false => object["spec"][field] = value,
+        }
+    }
+}
+
+/// Nobody gets the rights of the cluster's administrators by a certificate.
+pub(crate) fn create(request: &Request, object: &Value) -> Result<(), ApiError> {
+    let asked = read(object).unwrap_or_default();
+    if text(object, "/spec/signerName") == CLIENTS && asked.organizations.iter().any(|one| one == "system:masters") {
+        let why = format!("use of {CLIENTS} signer with system:masters group is not allowed");
+        return Err(ApiError::forbidden(request.target.kind, meta::name(object), why));
+    }
+    Ok(())
+}
+
+/// Who decides, and who signs, must have the right to do so for the signer.
+pub(crate) fn update(shared: &ServerState, request: &Request, old: &Value, new: &Value) -> Result<(), ApiError> {
+    let signs =
+        text(old, "/status/certificate") != text(new, "/status/certificate") || is(new, "Failed") != is(old, "Failed");
+    let verb = match request.target.sub.map(|sub| sub.name) {
+        Some(APPROVAL) => "approve",
+        Some("status") if signs => "sign",
+        _ => return Ok(()),
+    };
+    let signer = text(old, "/spec/signerName");
+    let domain = signer.split('/').next().unwrap_or_default();
+    let may = |name: &str| {
+        let asked = Attributes::resource(&request.user, verb, "certificates.k8s.io", "signers", "", name);
+        shared.rules.ask(&asked).is_allowed()
+    };
+    if may(signer) || may(&format!("{domain}/*")) {
+        return Ok(());
+    }
+    let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
+    Err(ApiError::forbidden(request.target.kind, meta::name(new), why))
+}

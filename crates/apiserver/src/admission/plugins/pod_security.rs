@@ -1,0 +1,158 @@
+//! Pods keep to what their namespace's labels allow. Decided by [`auth::pod_security`]; here are the objects it sees, and
+//! [`Remarks`], by which admission speaks to the client beside its yes or no.
+//! Spec: <https://kubernetes.io/docs/concepts/security/pod-security-admission/>. What is to be noted goes to log and metrics.
+
+use std::{
+    collections::HashSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use api::{
+    field::Errors,
+    kinds::{OWNER_INDEX, namespace::NAMESPACE, pod::POD, read::text},
+    meta,
+};
+use auth::pod_security::{
+    Existing, LevelVersion, Verdict,
+    existing::PODS_MAX,
+    judge, labels, namespace,
+    review::{matters, template},
+};
+use parking_lot::Mutex;
+use serde_json::Value;
+use store::{Freshness, Record, View};
+use tracing::info;
+
+use crate::{
+    object,
+    pipeline::Request,
+    request::decode,
+    state::{ServerState, metrics::Judged},
+    status::ApiError,
+};
+
+/// Longest that the pods of a namespace are looked at: upstream's.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Pods looked at between two chances for others to run.
+const AT_ONCE: usize = 32;
+
+/// Parts of a pod that cannot change what it runs.
+const HARMLESS: [&str; 8] = ["exec", "attach", "binding", "eviction", "log", "portforward", "proxy", "status"];
+
+/// What admission has to say to the client beside its verdict. The newest decision on a request counts.
+#[derive(Clone, Debug, Default)]
+pub struct Remarks(Arc<Mutex<Option<Remark>>>);
+
+#[derive(Clone, Debug)]
+enum Remark {
+    Warning(String),
+    /// This namespace allows less from now on.
+    Stricter(String, LevelVersion),
+}
+
+impl Remarks {
+    fn set(&self, remark: Option<Remark>) {
+        *self.0.lock() = remark;
+    }
+
+    /// What the client is to be warned of, once his write is done.
+    pub(crate) async fn warnings(&self, shared: &ServerState) -> Vec<String> {
+        let remark = self.0.lock().take();
+        match remark {
+            None => Vec::new(),
+            Some(Remark::Warning(warning)) => vec![warning],
+            Some(Remark::Stricter(namespace, level)) => broken(shared, &namespace, level).await,
+        }
+    }
+}
+
+/// May this be written? `old` is what it was.
+///
+/// # Errors
+/// 403 for a pod that breaks what its namespace enforces, 422 for a namespace whose labels nobody understands.
+pub(crate) fn check(
+    shared: &ServerState,
+    view: &View,
+    request: &Request,
+    new: &Value,
+    old: Option<&Value>,
+) -> Result<(), ApiError> {
+    let (kind, part) = (request.target.kind, request.target.sub.map_or("", |sub| sub.name));
+    let is_pod = std::ptr::eq(kind, &POD);
+    let pod = match part {
+        "" if std::ptr::eq(kind, &NAMESPACE) => return labelled(shared, request, new, old),
+        part if is_pod => Some(new).filter(|_| !HARMLESS.contains(&part)),
+        "" => template(kind.group, kind.plural, new),
+        _ => None,
+    };
+    let Some(pod) = pod else { return Ok(()) };
+    let (settings, place) = (&shared.config.pod_security, meta::namespace(new));
+    let record = view.get(&object::key(&NAMESPACE, "", place));
+    let labels = record.map(|record| record.labels.as_slice()).unwrap_or_default();
+    let label = |name: &str| labels.iter().find(|(known, _)| **known == *name).map(|(_, value)| &**value);
+    let policy = labels::policy(label, settings.policy(), &mut Errors::new());
+    let exempt = settings.exemptions.has(place, &request.user.name)
+        || settings.exemptions.has_class(text(pod, "/spec/runtimeClassName"));
+    let same = is_pod && old.is_some_and(|old| !matters(new, old));
+    if policy.is_privileged() || exempt || same {
+        request.remarks.set(None);
+        return Ok(());
+    }
+    let Verdict { refused, warning, audit } = judge(&policy, pod, is_pod);
+    let (name, is_new) = (meta::name(new), old.is_none());
+    let count = |mode, of, denied| shared.metrics.judged(&Judged { mode, of, denied, is_new, is_pod, part });
+    if is_pod {
+        count("enforce", policy.enforce, refused.is_some());
+    }
+    if let Some(why) = audit {
+        count("audit", policy.audit, true);
+        info!(user = request.user.name, resource = kind.plural, namespace = place, name, why, "pod security noted");
+    }
+    if let Some(why) = refused {
+        return Err(ApiError::forbidden(kind, name, why));
+    }
+    if warning.is_some() {
+        count("warn", policy.warn, true);
+    }
+    request.remarks.set(warning.map(Remark::Warning));
+    Ok(())
+}
+
+fn labelled(shared: &ServerState, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), ApiError> {
+    let name = meta::name(new);
+    let (now, before) = (|key: &str| meta::label(new, key), old.map(|old| move |key: &str| meta::label(old, key)));
+    let verdict = namespace(&shared.config.pod_security, name, now, before);
+    decode::refuse(&NAMESPACE, name, &verdict.errors)?;
+    let stricter = verdict.stricter.map(|level| Remark::Stricter(name.to_owned(), level));
+    request.remarks.set(stricter.or(verdict.warning.map(Remark::Warning)));
+    Ok(())
+}
+
+/// Which of the namespace's pods break this level, in the words of warnings.
+async fn broken(shared: &ServerState, namespace: &str, level: LevelVersion) -> Vec<String> {
+    let Ok(view) = shared.storage.read(Freshness::Any).await else {
+        return vec!["failed to list pods while checking new PodSecurity enforce level".to_owned()];
+    };
+    let (prefix, mut owners) = (object::prefix(&POD, namespace), HashSet::new());
+    // Pods of one workload are alike: one of each comes first.
+    let (first, others): (Vec<_>, Vec<_>) =
+        view.range(&prefix, None).partition(|&record| owner(record).is_none_or(|owner| owners.insert(owner)));
+    let (started, total) = (Instant::now(), first.len() + others.len());
+    let mut existing = Existing::new(level, &shared.config.pod_security.exemptions);
+    for (at, record) in first.into_iter().chain(others).take(PODS_MAX).enumerate() {
+        existing.look(&object::decode(record));
+        if at % AT_ONCE == AT_ONCE - 1 {
+            tokio::task::yield_now().await;
+        }
+        if started.elapsed() > PATIENCE {
+            break;
+        }
+    }
+    existing.warnings(namespace, total)
+}
+
+fn owner(record: &Record) -> Option<&str> {
+    record.indexes.iter().find(|(name, _)| **name == *OWNER_INDEX).map(|(_, uid)| &**uid)
+}

@@ -1,0 +1,274 @@
+//! Asks admission policies and webhooks about a write, between its decision and its proposal: first those that may change the object, then
+//! those that may refuse it. Main type: [`Attention`]. Spec: <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/>.
+//!
+//! Webhooks see what would be stored. What they change is decided on anew, with all checks, as if the client had sent it.
+
+use api::{
+    kinds::{Kind, webhook_configuration::GROUP, workload::scale},
+    meta,
+    status::Status,
+};
+use futures::future::try_join_all;
+use serde_json::{Value, json};
+use store::{Freshness, Op, Revision, View};
+
+use super::{
+    matching::{Asked, Change, Operation},
+    policies,
+};
+use crate::{
+    object,
+    pipeline::Request,
+    state::{ServerState, webhooks::Webhook},
+    status::ApiError,
+};
+
+mod call;
+
+/// A write that webhooks may have a say in.
+#[derive(Debug)]
+pub struct Attention<'a> {
+    request: &'a Request,
+    connects: bool,
+    deletes: bool,
+    dry_run: bool,
+    /// Those that may change it were asked.
+    mutated: bool,
+    /// What was last found to be allowed.
+    allowed: Option<Value>,
+    /// What they have to say to the client.
+    pub warnings: Vec<String>,
+}
+
+impl<'a> Attention<'a> {
+    /// For a request.
+    #[must_use]
+    pub fn new(request: &'a Request, deletes: bool, dry_run: bool) -> Self {
+        Self { request, connects: false, deletes, dry_run, mutated: false, allowed: None, warnings: Vec::new() }
+    }
+
+    /// Whether a decision lacks something that has to be converted.
+    pub(crate) fn lacks(&self) -> bool {
+        self.request.conversions.lacks()
+    }
+
+    /// Has converted what a decision lacked.
+    ///
+    /// # Errors
+    /// Why it cannot be.
+    pub(crate) async fn convert(&self, shared: &ServerState) -> Result<(), ApiError> {
+        self.request.conversions.fetch(shared).await
+    }
+
+    fn operation(&self, change: Change<'_>) -> Operation {
+        match (self.deletes, change.old.is_null()) {
+            _ if self.connects => Operation::Connect,
+            (true, _) => Operation::Delete,
+            (false, true) => Operation::Create,
+            (false, false) => Operation::Update,
+        }
+    }
+
+    /// What these operations do, as the request's version of the kind serves it.
+    ///
+    /// # Errors
+    /// Something has yet to be converted.
+    pub(crate) fn change(&self, view: &View, ops: &[Op]) -> Result<(Value, Value), ApiError> {
+        let Some(first @ (Op::Put { key, .. } | Op::Delete(key))) = ops.first() else { return Ok(Default::default()) };
+        let old = view.get(key).map_or(Ok(Value::Null), |record| self.request.served(record))?;
+        let put = (!self.deletes).then(|| object::record(first.clone(), None, Revision(0))).flatten();
+        let new = put.map_or(Ok(Value::Null), |record| {
+            let mut object = self.request.served(&record)?;
+            let version = (!old.is_null()).then(|| meta::resource_version(&old).into());
+            meta::set(&mut object, "resourceVersion", version);
+            Ok::<_, ApiError>(object)
+        })?;
+        Ok((new, old))
+    }
+
+    /// Whether anybody may have to be asked. Cheap where there are neither webhooks nor policies.
+    #[must_use]
+    pub fn is_due(&self, shared: &ServerState, view: &View) -> bool {
+        let is_asked = || !shared.webhooks.of(view).is_empty() || policies::are_due(shared, view);
+        // They all lie under one prefix; mostly nothing does.
+        let are_there = view.range(&format!("{GROUP}/"), None).next().is_some();
+        are_there && self.request.target.kind.group != GROUP && is_asked()
+    }
+
+    fn asked<'b>(&'b self, shared: &'b ServerState, change: Change<'b>) -> Asked<'b> {
+        let (operation, version) = (self.operation(change), self.request.target.kind);
+        Asked { request: self.request, operation, change, dry_run: self.dry_run, version, shared }
+    }
+
+    /// Asks; returns the object that is to be decided on instead, if somebody changed it.
+    ///
+    /// # Errors
+    /// What a webhook says against it, or why one could not be asked.
+    pub async fn ask(
+        &mut self,
+        shared: &ServerState,
+        view: &View,
+        mut change: Change<'_>,
+    ) -> Result<Option<Value>, ApiError> {
+        let all = shared.webhooks.of(view);
+        let (new, old) = (self.seen(change.new), self.seen(change.old));
+        let whole = std::mem::replace(&mut change.new, &new);
+        change.old = &old;
+        if !self.mutated {
+            let mut object = policies::mutate(shared, view, &self.asked(shared, change))?;
+            let mutating: Vec<&Webhook> = all.iter().filter(|webhook| webhook.mutates).collect();
+            let mut changed_after = vec![false; mutating.len()];
+            for (index, webhook) in mutating.iter().enumerate() {
+                if self.mutate(shared, view, webhook, &mut object, change.old).await? {
+                    changed_after[..index].fill(true);
+                }
+            }
+            // Those that want it see what others did after them, once.
+            let again = mutating.iter().zip(&changed_after).filter(|(webhook, changed)| webhook.reinvoked && **changed);
+            for (webhook, _) in again {
+                self.mutate(shared, view, webhook, &mut object, change.old).await?;
+            }
+            self.mutated = true;
+            if object != *change.new {
+                return Ok(Some(self.taken_over(whole, object)));
+            }
+        }
+        if self.allowed.as_ref() == Some(change.new) {
+            return Ok(None);
+        }
+        let told = policies::check(shared, view, &self.asked(shared, change))?;
+        self.warnings.extend(told);
+        let validating: Vec<&Webhook> = all.iter().filter(|webhook| !webhook.mutates).collect();
+        let asked = validating.iter().map(|webhook| self.one(shared, view, webhook, change));
+        let answers = try_join_all(asked).await?;
+        self.warnings.extend(answers.into_iter().flatten().flat_map(|(answer, _)| answer.warnings));
+        self.allowed = Some(change.new.clone());
+        Ok(None)
+    }
+
+    fn is_scale(&self) -> bool {
+        self.request.target.sub.is_some_and(|sub| sub.name == scale::NAME)
+    }
+
+    /// An object as the request is about it: through `scale` that is its size.
+    fn seen(&self, object: &Value) -> Value {
+        match self.is_scale() && !object.is_null() {
+            true => scale::of(self.request.target.kind, object),
+            false => object.clone(),
+        }
+    }
+
+    /// The whole object with what webhooks made of the part that they saw. What a custom kind's schema does not know is no part of it.
+    fn taken_over(&self, whole: &Value, mut seen: Value) -> Value {
+        let kind = self.request.target.kind;
+        if !self.is_scale() {
+            _ = kind.hooks.custom.map(|_| kind.conform(&mut seen));
+            return seen;
+        }
+        let mut changed = whole.clone();
+        scale::apply(kind, &mut changed, &seen);
+        changed
+    }
+
+    /// Whether the webhook changed the object.
+    async fn mutate(
+        &mut self,
+        shared: &ServerState,
+        view: &View,
+        webhook: &Webhook,
+        object: &mut Value,
+        old: &Value,
+    ) -> Result<bool, ApiError> {
+        let Some((answer, version)) = self.one(shared, view, webhook, Change { new: object, old }).await? else {
+            return Ok(false);
+        };
+        self.warnings.extend(answer.warnings);
+        let Some(patch) = answer.patch else { return Ok(false) };
+        if object.is_null() {
+            let why = "attempted to modify the object, which is not supported for this operation";
+            return Err(ApiError::internal(format!("admission webhook {:?} {why}", webhook.name)));
+        }
+        let asked = self.asked(shared, Change { new: object, old });
+        let mut seen = asked.in_version(version, object)?;
+        api::patch::json(&mut seen, &patch).map_err(|status| webhook.failed(&status.message))?;
+        let changed = asked.back_from(version, seen)?;
+        let is_other = changed != *object;
+        *object = changed;
+        Ok(is_other)
+    }
+
+    /// Asks one webhook, if it wants to know; `None` where it does not, or where its silence does not matter.
+    async fn one(
+        &self,
+        shared: &ServerState,
+        view: &View,
+        webhook: &Webhook,
+        change: Change<'_>,
+    ) -> Result<Option<(call::Answer, &'static Kind)>, ApiError> {
+        let asked = self.asked(shared, change);
+        let Some(version) = webhook.matching.takes(&asked, view) else { return Ok(None) };
+        let (new, old) = (asked.in_version(version, change.new)?, asked.in_version(version, change.old)?);
+        let asked = Asked { change: Change { new: &new, old: &old }, version, ..asked };
+        if !webhook.wants(&asked)? {
+            return Ok(None);
+        }
+        if self.dry_run && !webhook.may_be_dry {
+            let message = format!("admission webhook {:?} does not support dry run", webhook.name);
+            return Err(ApiError::bad_request(message));
+        }
+        let uid = uuid::Uuid::new_v4().to_string();
+        match call::ask(shared, webhook, &review(webhook, &uid, &asked), &uid).await {
+            Ok(answer) if answer.allowed => Ok(Some((answer, version))),
+            Ok(answer) => Err(denied(&webhook.name, &answer.status)),
+            Err(why) if webhook.may_fail => {
+                tracing::warn!(webhook = webhook.name, why, "a webhook could not be asked, and goes unheard");
+                Ok(None)
+            }
+            Err(why) => Err(webhook.failed(&format!("failed to call webhook: {why}"))),
+        }
+    }
+}
+
+/// Asks about what is stored nowhere: an eviction, a binding, or how somebody is to be connected to a pod. Returns what becomes of it, and
+/// warnings.
+///
+/// # Errors
+/// As [`Attention::ask`].
+pub(crate) async fn consider(
+    shared: &ServerState,
+    request: &Request,
+    (connects, dry_run): (bool, bool),
+    mut object: Value,
+) -> Result<(Value, Vec<String>), ApiError> {
+    let view = shared.storage.read(Freshness::Any).await?;
+    let mut attention = Attention { connects, ..Attention::new(request, false, dry_run) };
+    if attention.is_due(shared, &view) {
+        while let Some(other) = attention.ask(shared, &view, Change { new: &object, old: &Value::Null }).await? {
+            object = other;
+        }
+    }
+    Ok((object, attention.warnings))
+}
+
+/// The question.
+fn review(webhook: &Webhook, uid: &str, asked: &Asked<'_>) -> Value {
+    let mut request = asked.info();
+    request["uid"] = uid.into();
+    request["object"] = asked.change.new.clone();
+    request["oldObject"] = asked.change.old.clone();
+    json!({ "apiVersion": format!("admission.k8s.io/{}", webhook.review), "kind": "AdmissionReview", "request": request })
+}
+
+/// What a client is told when a webhook says no.
+fn denied(webhook: &str, status: &Value) -> ApiError {
+    let text = |field: &str| status.get(field).and_then(Value::as_str).unwrap_or_default();
+    let by = format!("admission webhook {webhook:?} denied the request");
+    let message = match (text("message"), text("reason")) {
+        ("", "") => format!("{by} without explanation"),
+        ("", reason) => format!("{by}: {reason}"),
+        (message, _) => format!("{by}: {message}"),
+    };
+    let code = status.get("code").and_then(Value::as_u64).and_then(|code| u16::try_from(code).ok());
+    let code = code.filter(|code| (400..600).contains(code)).unwrap_or(400);
+    Status::failure(code, text("reason"), message, None).into()
+}

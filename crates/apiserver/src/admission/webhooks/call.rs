@@ -1,0 +1,59 @@
+//! One question to a webhook, and what its answer says. Main function: [`ask`].
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::Value;
+
+use crate::{
+    egress::{Outside, Trust},
+    state::{ServerState, webhooks::Webhook},
+};
+
+/// What a webhook says.
+#[derive(Debug, Default)]
+pub(super) struct Answer {
+    pub(super) allowed: bool,
+    /// Why not.
+    pub(super) status: Value,
+    /// What it changes, as a JSON Patch.
+    pub(super) patch: Option<Vec<u8>>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Asks, within the webhook's time.
+///
+/// # Errors
+/// Why there is no answer.
+pub(super) async fn ask(shared: &ServerState, webhook: &Webhook, review: &Value, uid: &str) -> Result<Answer, String> {
+    let trust = Trust { authority: &webhook.authority, ..Trust::default() };
+    let body = Outside::of(&webhook.client)?.ask(shared, trust, webhook.seconds, review).await?;
+    read(&body, uid)
+}
+
+fn read(body: &[u8], uid: &str) -> Result<Answer, String> {
+    let review: Value = serde_json::from_slice(body).map_err(|error| format!("its answer cannot be read: {error}"))?;
+    let response = review.get("response").ok_or("it returned response without a response")?;
+    if response["uid"] != uid {
+        return Err(format!("expected response.uid={uid:?}, got {}", response["uid"]));
+    }
+    let said = |field: &str| response.get(field).and_then(Value::as_str).unwrap_or_default();
+    let patch = match (said("patch"), said("patchType")) {
+        ("", _) => None,
+        (patch, "JSONPatch") => {
+            Some(STANDARD.decode(patch).map_err(|error| format!("its patch cannot be read: {error}"))?)
+        }
+        (_, other) => return Err(format!("unsupported patch type {other:?}")),
+    };
+    let warnings = response
+        .get("warnings")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .map(str::to_owned);
+    Ok(Answer {
+        allowed: response.get("allowed") == Some(&Value::Bool(true)),
+        status: response.get("status").cloned().unwrap_or_default(),
+        patch,
+        warnings: warnings.collect(),
+    })
+}

@@ -1,0 +1,126 @@
+//! A request that another API server answers. It is told who asks, and believes that by this server's certificate. Main function: [`answer`].
+//! Spec: <https://kubernetes.io/docs/tasks/extend-kubernetes/configure-aggregation-layer/>.
+
+use std::sync::Arc;
+
+use auth::{attributes::RequestInfo, user::ANONYMOUS};
+use http::{HeaderMap, HeaderName, Response, StatusCode, Version, header};
+use hyper::{body::Incoming, upgrade::OnUpgrade};
+
+use super::Remote;
+use crate::{
+    authorizer,
+    credentials::client_certificates::Lease,
+    filters::authentication,
+    handler::{Head, Session, header_value},
+    http::body::ReplyBody,
+    pipeline::User,
+    state::ServerState,
+    status::ApiError,
+    streams::proxy::{self, headers::Asked, relay},
+};
+
+/// Begins the names of headers that say who asks; nobody but this server may send them on.
+const REMOTE: &str = "x-remote-";
+
+/// Who asks, if he may.
+pub(crate) async fn user(
+    shared: &Arc<ServerState>,
+    session: &Session,
+    head: &Head,
+    info: &RequestInfo,
+) -> Result<Arc<User>, ApiError> {
+    let nobody = User::default();
+    let user = authentication::user(shared, session, head, &info.attributes(&nobody)).await?;
+    authorizer::request(shared, &info.attributes(&user)).await?;
+    Ok(user)
+}
+
+/// Asks the other server, and gives what it answers.
+pub(crate) async fn answer(
+    shared: &Arc<ServerState>,
+    session: &Session,
+    head: &Head,
+    remote: &Remote,
+    (body, upgrade): (Incoming, Option<OnUpgrade>),
+    lease: Lease,
+) -> Result<Response<ReplyBody>, ApiError> {
+    let query: Vec<(&str, &str)> = head.query.pairs().collect();
+    let info = RequestInfo::parse(head.method.as_str(), &head.path, &query);
+    let user = user(shared, session, head, &info).await?;
+    let kept = Arc::clone(&shared.streams.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
+    let asked = Asked::of(&head.headers, upgrade.is_some());
+    let wants = asked.upgrade.is_some();
+    let mut request = http::Request::new(body);
+    *request.method_mut() = head.method.clone();
+    *request.version_mut() = Version::HTTP_11;
+    let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
+    *request.uri_mut() = path.parse().map_err(|_| ApiError::bad_request("the path cannot be asked for"))?;
+    *request.headers_mut() = told(asked.for_server(&remote.host()), &user);
+    let connection = remote.connect(shared).await.map_err(proxy::unreachable)?;
+    let mut response = proxy::send(shared, connection, request, kept).await?;
+    let fields = std::mem::take(response.headers_mut());
+    let (status, upgrades) = (response.status(), response.status() == StatusCode::SWITCHING_PROTOCOLS);
+    let headers = proxy::headers::for_client(fields, upgrades, str::to_owned);
+    let body = match (upgrades, upgrade.filter(|_| wants)) {
+        (true, Some(client)) => relay::join(lease, client, response),
+        (true, None) => return Err(proxy::unreachable("it changed the protocol unasked")),
+        (false, _) => relay::body(lease, response),
+    };
+    let mut answer = Response::new(body);
+    *answer.status_mut() = status;
+    *answer.headers_mut() = headers;
+    Ok(answer)
+}
+
+/// The headers, with who asks.
+pub(crate) fn told(mut headers: HeaderMap, user: &User) -> HeaderMap {
+    let forged: Vec<HeaderName> = headers.keys().filter(|name| name.as_str().starts_with(REMOTE)).cloned().collect();
+    forged.iter().for_each(|name| _ = headers.remove(name));
+    let mut add = |name: &str, value: &str| {
+        if let Ok(name) = HeaderName::try_from(format!("{REMOTE}{name}")) {
+            headers.append(name, header_value(value));
+        }
+    };
+    add("user", if user.name.is_empty() { ANONYMOUS } else { &user.name });
+    if !user.uid.is_empty() {
+        add("uid", &user.uid);
+    }
+    user.groups.iter().for_each(|group| add("group", group));
+    for (key, values) in &user.extra {
+        values.iter().for_each(|value| add(&format!("extra-{}", escaped(key)), value));
+    }
+    headers.remove(header::EXPECT);
+    headers
+}
+
+/// A key as part of a header's name: what cannot stand there is escaped with percent signs.
+fn escaped(key: &str) -> String {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.!#$&'*+^`|~".contains(&byte);
+    key.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn nobody_can_say_that_he_is_another() {
+        let mut sent = HeaderMap::new();
+        sent.insert("x-remote-user", HeaderValue::from_static("admin"));
+        sent.insert("x-remote-extra-a", HeaderValue::from_static("b"));
+        sent.insert("accept", HeaderValue::from_static("x"));
+        let mut user = User::new("jane", &["devs", "all"]);
+        user.extra.insert("example.com/who".to_owned(), vec!["me".to_owned()]);
+        let told = told(sent, &user);
+        let all =
+            |name: &str| told.get_all(name).iter().map(|value| value.to_str().unwrap().to_owned()).collect::<Vec<_>>();
+        assert_eq!(all("x-remote-user"), ["jane"]);
+        assert!(all("x-remote-group").starts_with(&["devs".to_owned(), "all".to_owned()]));
+        assert_eq!(all("x-remote-extra-example.com%2fwho"), ["me"]);
+        assert!(all("x-remote-extra-a").is_empty());
+        assert_eq!(all("accept"), ["x"]);
+    }
+}

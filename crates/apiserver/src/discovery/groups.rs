@@ -1,0 +1,264 @@
+//! Discovery, in the old form (one document per group version) and the aggregated one.
+//! Spec: <https://kubernetes.io/docs/concepts/overview/kubernetes-api/#discovery-api>.
+
+use std::net::{IpAddr, SocketAddr};
+
+use api::{
+    catalog::Catalog,
+    kinds::{Kind, Subresource},
+};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use http::{Response, header};
+use ipnet::IpNet;
+use serde_json::{Map, Value, json};
+use sha2::{Digest as _, Sha256};
+
+use super::{convert, hash, tagged};
+use crate::{
+    aggregation::Offer,
+    config::Config,
+    handler::Head,
+    http::{
+        accept::{self, Encoding},
+        body::ReplyBody,
+    },
+    response::render,
+    state::catalog::Served,
+};
+
+/// Of a hash of a stored version; upstream's number.
+const STORAGE_HASH_BYTES: usize = 8;
+
+/// `/api`. A client that comes by an address of a Service is told of the API's own.
+pub(super) fn core_versions(config: &Config, client: Option<IpAddr>) -> Value {
+    let mut addresses = vec![json!({ "clientCIDR": "0.0.0.0/0", "serverAddress": config.advertised() })];
+    let services = config.service_ranges.first().and_then(|range| range.parse::<IpNet>().ok());
+    if let Some(range) = services.filter(|range| client.is_some_and(|client| range.contains(&client)))
+        && let Some(first) = range.hosts().next()
+    {
+        let address = SocketAddr::new(first, 443).to_string();
+        addresses.push(json!({ "clientCIDR": range.to_string(), "serverAddress": address }));
+    }
+    json!({ "kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": addresses })
+}
+
+/// `/apis`.
+pub(super) fn groups(served: &Served) -> Value {
+    let groups: Vec<Value> = named(served).iter().map(|(name, versions)| group_body(name, versions)).collect();
+    json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": groups })
+}
+
+/// `/apis/<group>`.
+pub(super) fn group(served: &Served, name: &str) -> Option<Value> {
+    let all = named(served);
+    let (name, versions) = all.iter().find(|(known, _)| *known == name)?;
+    let mut document = group_body(name, versions);
+    document["kind"] = "APIGroup".into();
+    document["apiVersion"] = "v1".into();
+    Some(document)
+}
+
+/// All groups but the core one, with their versions, the preferred first: ours, then those of other servers.
+fn named(served: &Served) -> Vec<(&str, Vec<&str>)> {
+    let own = served.catalog.groups().iter().filter(|group| !group.name.is_empty());
+    let mut all: Vec<(&str, Vec<&str>)> = own.map(|group| (group.name, group.versions.clone())).collect();
+    for offer in served.offers.iter() {
+        match all.iter_mut().find(|(name, _)| *name == offer.group) {
+            Some((_, versions)) if versions.contains(&offer.version.as_str()) => {}
+            Some((_, versions)) => versions.push(&offer.version),
+            None => all.push((&offer.group, vec![&offer.version])),
+        }
+    }
+    all
+}
+
+fn group_body(name: &str, versions: &[&str]) -> Value {
+    let version = |v: &&str| json!({ "groupVersion": format!("{name}/{v}"), "version": v });
+    let versions: Vec<_> = versions.iter().map(version).collect();
+    json!({ "name": name, "preferredVersion": versions.first(), "versions": versions })
+}
+
+fn rows<'a>(catalog: &'a Catalog, group: &'a str, version: &'a str) -> impl Iterator<Item = &'static Kind> + 'a {
+    catalog.kinds().filter(move |kind| kind.group == group && kind.version == version)
+}
+
+/// `/api/<version>` and `/apis/<group>/<version>`.
+pub(super) fn resources(served: &Served, group: &str, version: &str) -> Option<Value> {
+    let catalog = &served.catalog;
+    let is_kind = catalog.group(group).is_some_and(|group| group.versions.contains(&version));
+    let mut resources: Vec<Value> = match is_kind {
+        true => rows(catalog, group, version).flat_map(entries).collect(),
+        false => {
+            served.offers.iter().find(|offer| offer.group == group && offer.version == version)?.resources.clone()?
+        }
+    };
+    resources.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+    let group_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
+    Some(json!({
+        "kind": "APIResourceList", "apiVersion": "v1", "groupVersion": group_version, "resources": resources,
+    }))
+}
+
+fn entries(kind: &'static Kind) -> Vec<Value> {
+    let mut entry = Map::new();
+    entry.insert("name".into(), kind.plural.into());
+    entry.insert("singularName".into(), kind.singular.into());
+    entry.insert("namespaced".into(), kind.namespaced.into());
+    entry.insert("kind".into(), kind.kind.into());
+    entry.insert("verbs".into(), json!(kind.verbs));
+    lists(&mut entry, kind);
+    if let Some(storage) = &kind.storage {
+        let stored = storage.other.as_ref().map_or(kind, |other| other.kind);
+        entry.insert("storageVersionHash".into(), storage_hash(stored).into());
+    }
+    let mut all = vec![Value::Object(entry)];
+    all.extend(kind.subresources.iter().map(|sub| part(kind, sub)));
+    all
+}
+
+/// Changes with the version in which objects are stored: whoever migrates them waits for it.
+fn storage_hash(stored: &Kind) -> String {
+    let hash = Sha256::digest(format!("{}/{}/{}", stored.group, stored.version, stored.kind));
+    STANDARD.encode(&hash[..STORAGE_HASH_BYTES])
+}
+
+fn lists(entry: &mut Map<String, Value>, kind: &Kind) {
+    if !kind.short_names.is_empty() {
+        entry.insert("shortNames".into(), json!(kind.short_names));
+    }
+    if !kind.categories.is_empty() {
+        entry.insert("categories".into(), json!(kind.categories));
+    }
+}
+
+fn part(kind: &Kind, sub: &Subresource) -> Value {
+    let mut entry = json!({
+        "name": format!("{}/{}", kind.plural, sub.name), "singularName": "", "namespaced": kind.namespaced,
+        "kind": sub.kind, "verbs": sub.verbs,
+    });
+    if !sub.version.is_empty() {
+        entry["group"] = sub.group.into();
+        entry["version"] = sub.version.into();
+    }
+    entry
+}
+
+/// The version of aggregated discovery the client prefers over the old form, if any.
+pub(super) fn aggregated_version(head: &Head) -> Option<&'static str> {
+    let header = head.text(header::ACCEPT)?;
+    for range in accept::ranges(header) {
+        let json = range.encoding() == Some(Encoding::Json);
+        match (range.parameter("as"), range.parameter("g"), range.parameter("v")) {
+            (Some("APIGroupDiscoveryList"), Some("apidiscovery.k8s.io"), Some("v2")) if json => return Some("v2"),
+            (Some("APIGroupDiscoveryList"), Some("apidiscovery.k8s.io"), Some("v2beta1")) if json => {
+                return Some("v2beta1");
+            }
+            (None, ..) if range.encoding().is_some() => return None,
+            _ => {}
+        }
+    }
+    None
+}
+
+/// `/api` and `/apis` in the aggregated form, in both versions, each with its tag.
+#[derive(Debug)]
+pub(crate) struct Aggregated([(Bytes, String); 4]);
+
+impl Aggregated {
+    fn new(served: &Served) -> Self {
+        Self([(true, "v2"), (true, "v2beta1"), (false, "v2"), (false, "v2beta1")].map(|(core, version)| {
+            let bytes = render::encode(Encoding::Json, &document(served, core, version));
+            let etag = hash(&bytes);
+            (bytes, etag)
+        }))
+    }
+}
+
+/// `/api` and `/apis` in the aggregated form.
+pub(super) fn aggregated(served: &Served, head: &Head, root: &str) -> Response<ReplyBody> {
+    let documents = served.aggregated.get_or_init(|| Aggregated::new(served));
+    let beta = aggregated_version(head) == Some("v2beta1");
+    let (bytes, etag) = &documents.0[usize::from(root != "api") * 2 + usize::from(beta)];
+    let media = match beta {
+        true => "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList",
+        false => "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
+    };
+    tagged(head, media, bytes.clone(), etag)
+}
+
+fn document(served: &Served, core: bool, version: &str) -> Value {
+    let items: Vec<Value> = match core {
+        true => vec![discovered(served, "", &["v1"])],
+        false => named(served).iter().map(|(name, versions)| discovered(served, name, versions)).collect(),
+    };
+    let api_version = format!("apidiscovery.k8s.io/{version}");
+    json!({ "kind": "APIGroupDiscoveryList", "apiVersion": api_version, "metadata": {}, "items": items })
+}
+
+fn discovered(served: &Served, group: &str, versions: &[&str]) -> Value {
+    let version = |v: &&str| {
+        let offered = served.offers.iter().find(|offer| offer.group == group && offer.version == **v);
+        let (freshness, resources) = match offered {
+            None => ("Current", rows(&served.catalog, group, v).map(resource).collect()),
+            Some(Offer { resources: Some(all), .. }) => ("Current", convert::resources(group, v, all)),
+            Some(_) => ("Stale", Vec::new()),
+        };
+        json!({ "version": v, "freshness": freshness, "resources": resources })
+    };
+    let mut metadata = json!({ "creationTimestamp": null });
+    if !group.is_empty() {
+        metadata["name"] = group.into();
+    }
+    json!({ "metadata": metadata, "versions": versions.iter().map(version).collect::<Vec<_>>() })
+}
+
+fn resource(kind: &'static Kind) -> Value {
+    let own = json!({ "group": kind.group, "version": kind.version, "kind": kind.kind });
+    let mut entry = Map::new();
+    entry.insert("resource".into(), kind.plural.into());
+    entry.insert("responseKind".into(), own.clone());
+    entry.insert("scope".into(), if kind.namespaced { "Namespaced" } else { "Cluster" }.into());
+    entry.insert("singularResource".into(), kind.singular.into());
+    entry.insert("verbs".into(), json!(kind.verbs));
+    lists(&mut entry, kind);
+    let part = |sub: &Subresource| {
+        let of = match sub.version {
+            "" => json!({ "group": kind.group, "version": kind.version, "kind": sub.kind }),
+            version => json!({ "group": sub.group, "version": version, "kind": sub.kind }),
+        };
+        json!({ "subresource": sub.name, "responseKind": of, "verbs": sub.verbs })
+    };
+    if !kind.subresources.is_empty() {
+        entry.insert("subresources".into(), kind.subresources.iter().map(part).collect());
+    }
+    Value::Object(entry)
+}
+
+#[cfg(test)]
+mod tests {
+    use api::kinds::{deployment::DEPLOYMENT, pod::POD};
+
+    use super::*;
+
+    #[test]
+    fn stored_versions_have_upstreams_hashes() {
+        assert_eq!([storage_hash(&POD), storage_hash(&DEPLOYMENT)], ["xPOwRZ+Yhw8=", "8aSe+NMegvE="]);
+    }
+
+    #[test]
+    fn clients_are_told_how_to_reach_the_api() {
+        let config = Config { advertise_address: "api.example.com:443".into(), ..Config::default() };
+        let check = |client: Option<&str>, expect: &[&str]| {
+            let told = core_versions(&config, client.map(|client| client.parse().unwrap()));
+            let addresses = told["serverAddressByClientCIDRs"].as_array().unwrap().iter();
+            let addresses: Vec<String> = addresses
+                .map(|one| format!("{} {}", one["clientCIDR"], one["serverAddress"]).replace('"', ""))
+                .collect();
+            assert_eq!(addresses, expect);
+        };
+        check(None, &["0.0.0.0/0 api.example.com:443"]);
+        check(Some("10.42.0.5"), &["0.0.0.0/0 api.example.com:443"]);
+        check(Some("10.43.0.9"), &["0.0.0.0/0 api.example.com:443", "10.43.0.0/16 10.43.0.1:443"]);
+    }
+}

@@ -1,0 +1,187 @@
+//! Servers that this one asks something: at a URL, or behind a Service, whose pods are reached as through `proxy`, from any node. Always
+//! over TLS. Main type: [`Outside`].
+
+use std::sync::Arc;
+
+use api::kinds::read::text;
+use bytes::Bytes;
+use http::{Method, Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use rustls::{ClientConfig, pki_types::ServerName};
+use serde_json::Value;
+use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::{TlsConnector, client::TlsStream};
+
+use self::verifier::BundleVerifier;
+use crate::{
+    credentials::secrets::FrontProxy,
+    server::certificates,
+    state::ServerState,
+    streams::{Duplex, service},
+};
+
+pub(crate) mod backend;
+mod verifier;
+
+/// Bytes of an answer: some objects' worth.
+const ANSWER_BYTES: usize = 8 << 20;
+
+/// A connection to one.
+pub(crate) type Connection = TlsStream<Box<dyn Duplex>>;
+
+/// Where it is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Outside {
+    /// Name that its certificate has to have.
+    host: String,
+    port: u16,
+    path: String,
+    /// Namespace and name where it is a Service.
+    service: Option<(String, String)>,
+}
+
+/// Whom to believe, and who we say that we are.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Trust<'a> {
+    /// Who signs its certificate, in PEM; empty: whoever this machine believes.
+    pub(crate) authority: &'a [u8],
+    /// Anybody may answer.
+    pub(crate) anybody: bool,
+    /// What we prove ourselves with.
+    pub(crate) identity: Option<&'a FrontProxy>,
+}
+
+impl Outside {
+    /// What a `clientConfig` says.
+    ///
+    /// # Errors
+    /// Why it leads nowhere.
+    pub(crate) fn of(client: &Value) -> Result<Self, String> {
+        if let Some(at) = client.get("service") {
+            let port = at.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok()).unwrap_or(443);
+            let path = format!("/{}", text(at, "/path").trim_start_matches('/'));
+            return Ok(Self { path, ..Self::behind(text(at, "/namespace"), text(at, "/name"), port) });
+        }
+        let uri: Uri = text(client, "/url").parse().map_err(|error| format!("{error}"))?;
+        let host = uri.host().ok_or("its URL has no host")?.trim_matches(['[', ']']).to_owned();
+        Ok(Self { host, port: uri.port_u16().unwrap_or(443), path: uri.path().to_owned(), service: None })
+    }
+
+    /// Behind a port of a Service.
+    pub(crate) fn behind(namespace: &str, name: &str, port: u16) -> Self {
+        let service = Some((namespace.to_owned(), name.to_owned()));
+        Self { host: format!("{name}.{namespace}.svc"), port, path: "/".to_owned(), service }
+    }
+
+    /// As a `Host` header and the beginning of a URL name it.
+    pub(crate) fn authority(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+
+    /// Opens a connection.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub(crate) async fn connect(&self, shared: &ServerState, trust: Trust<'_>) -> Result<Connection, String> {
+        let name = ServerName::try_from(self.host.clone()).map_err(|error| error.to_string())?;
+        let stream: Box<dyn Duplex> = match &self.service {
+            Some((namespace, name)) => {
+                service(shared, namespace, name, self.port).await.map_err(|error| error.to_string())?
+            }
+            None => {
+                let stream = TcpStream::connect((self.host.as_str(), self.port)).await;
+                Box::new(stream.map_err(|error| format!("dial tcp {}: {error}", self.authority()))?)
+            }
+        };
+        let agreed = TlsConnector::from(trust.settings()?).connect(name, stream).await;
+        agreed.map_err(|error| format!("tls: {error}"))
+    }
+
+    /// Posts a question and returns the answer, both in JSON.
+    ///
+    /// # Errors
+    /// Why there is no answer, as Go's clients say it.
+    pub(crate) async fn ask(
+        &self,
+        shared: &ServerState,
+        trust: Trust<'_>,
+        seconds: u64,
+        question: &Value,
+    ) -> Result<Bytes, String> {
+        let path = format!("{}?timeout={seconds}s", self.path);
+        let at = format!("Post \"https://{}{path}\"", self.authority());
+        let request = Request::builder()
+            .method(Method::POST)
+            .uri(path)
+            .header(header::HOST, &self.host)
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::ACCEPT, "application/json")
+            .header(header::USER_AGENT, "kube-apiserver-admission")
+            .body(Full::new(Bytes::from(question.to_string())))
+            .map_err(|error| error.to_string())?;
+        let answered = async { exchange(self.connect(shared, trust).await?, request).await };
+        let answered = timeout(std::time::Duration::from_secs(seconds), answered).await;
+        answered.map_err(|_| format!("{at}: context deadline exceeded"))?.map_err(|why| format!("{at}: {why}"))
+    }
+}
+
+/// Sends one request and reads its whole answer, which must be a good one.
+///
+/// # Errors
+/// Why there is none.
+pub(crate) async fn exchange(connection: impl Duplex, request: Request<Full<Bytes>>) -> Result<Bytes, String> {
+    let (code, body) = send(connection, request).await?;
+    if code.is_success() { Ok(body) } else { Err(format!("it answered {code}")) }
+}
+
+/// The same, whatever the answer.
+///
+/// # Errors
+/// Why there is none.
+pub(crate) async fn send(
+    connection: impl Duplex,
+    request: Request<Full<Bytes>>,
+) -> Result<(StatusCode, Bytes), String> {
+    let told = |error: &dyn std::error::Error| error.source().map_or_else(|| error.to_string(), ToString::to_string);
+    let (mut sender, connection) = http1::handshake(TokioIo::new(connection)).await.map_err(|error| told(&error))?;
+    let answered = async {
+        let response = sender.send_request(request).await.map_err(|error| told(&error))?;
+        let code = response.status();
+        let body =
+            Limited::new(response.into_body(), ANSWER_BYTES).collect().await.map_err(|error| error.to_string())?;
+        Ok((code, body.to_bytes()))
+    };
+    tokio::select! {
+        answered = answered => answered,
+        // Ends first only where it breaks.
+        ended = connection => Err(ended.err().map_or_else(|| "EOF".to_owned(), |error| told(&error))),
+    }
+}
+
+impl Trust<'_> {
+    fn settings(self) -> Result<Arc<ClientConfig>, String> {
+        let config = match self.anybody {
+            true => unverified::builder(),
+            false => {
+                let bundle = match self.authority.is_empty() {
+                    true => rustls_native_certs::load_native_certs().certs,
+                    false => certificates(&String::from_utf8_lossy(self.authority)),
+                };
+                let provider = Arc::new(rustls::crypto::ring::default_provider());
+                let verifier = BundleVerifier { bundle, algorithms: provider.signature_verification_algorithms };
+                let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+                let config = config.map_err(|error| error.to_string())?;
+                config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+            }
+        };
+        let config = match self.identity {
+            Some(own) => config
+                .with_client_auth_cert(own.chain.clone(), own.key.clone_key())
+                .map_err(|error| error.to_string())?,
+            None => config.with_no_client_auth(),
+        };
+        Ok(Arc::new(config))
+    }
+}

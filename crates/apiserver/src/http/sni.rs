@@ -1,0 +1,39 @@
+//! Shows a client the certificate that has the name which it asks for. Main type: [`ByName`].
+//!
+//! Any member's name leads to this server, and one certificate with thousands of names is more than clients read.
+
+use std::{collections::HashMap, sync::Arc};
+
+use rustls::{
+    server::{ClientHello, ResolvesServerCert},
+    sign::CertifiedKey,
+};
+
+use crate::credentials::secrets::Secrets;
+
+/// See the file's head.
+#[derive(Debug)]
+pub(super) struct ByName {
+    /// For all other names, and for addresses, which clients do not tell.
+    first: Arc<CertifiedKey>,
+    more: HashMap<String, Arc<CertifiedKey>>,
+}
+
+impl ByName {
+    pub(super) fn of(secrets: &Secrets) -> Result<Self, rustls::Error> {
+        let provider = rustls::crypto::ring::default_provider();
+        let certified = |chain, key| CertifiedKey::from_der(chain, key, &provider).map(Arc::new);
+        let mut more = HashMap::new();
+        for named in &secrets.more_serving {
+            let shown = certified(named.chain.clone(), named.key.clone_key())?;
+            more.extend(named.names.iter().map(|name| (name.to_ascii_lowercase(), shown.clone())));
+        }
+        Ok(Self { first: certified(secrets.serving_chain.clone(), secrets.serving_key.clone_key())?, more })
+    }
+}
+
+impl ResolvesServerCert for ByName {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(hello.server_name().and_then(|name| self.more.get(name)).unwrap_or(&self.first).clone())
+    }
+}

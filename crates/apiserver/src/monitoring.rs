@@ -1,0 +1,251 @@
+//! What nodes keep of their past, of all nodes at once: `/mesh/...`. Main type: [`Records`], which the node provides; this side judges the
+//! user, asks every node, and merges.
+//!
+//! These paths are not resources. A caller needs no permission for the path, but the permission to read the live equivalent: see
+//! `routes` and `readers`. `limits` bounds what one tenant's queries can use.
+
+mod encode;
+mod events;
+mod fan_out;
+mod logs;
+mod loki;
+mod permissions;
+mod prometheus;
+mod routes;
+mod rules;
+mod samples;
+mod state_metrics;
+mod times;
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use auth::Attributes;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use http::{Method, Response, header};
+use hyper::{body::Incoming, upgrade::OnUpgrade};
+use promql::Budget;
+use serde::{Deserialize, Serialize};
+
+use self::routes::Endpoint;
+use crate::{
+    credentials::client_certificates::Lease,
+    filters::authentication,
+    handler::{Head, Session, dismiss, plain},
+    http::{
+        body::{self, ReplyBody},
+        query::Query,
+    },
+    pipeline::User,
+    response::compress,
+    state::{
+        ServerState,
+        query_limits::{EVALUATION_TIMEOUT, Limits, Tenant},
+    },
+    status::ApiError,
+    streams::events::Socket,
+};
+
+pub use self::routes::paths;
+
+/// Total length of the parameters of one request, from its URL and its form.
+const PARAMETER_BYTES_MAX: usize = 128 << 10;
+
+/// What a node is asked; variants are only added.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Question {
+    /// What its containers wrote. Each part of the answer is a [`::logs::Answer`].
+    Logs(::logs::Question),
+    /// What it and its pods used. Each part of the answer is a [`history::Block`].
+    Figures(history::Question),
+    /// Events that it keeps. Each part of the answer is a [`::logs::Answer`].
+    Events(::logs::Question),
+    /// How many lines its containers wrote. Each part of the answer is a [`::logs::count::Counts`].
+    Counts(::logs::count::Count),
+}
+
+/// A member of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Node {
+    /// Its name.
+    pub name: String,
+    /// How long nothing was heard of it; `None` while it is heard.
+    pub silence: Option<Duration>,
+}
+
+/// Why a node gives nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum RecordsError {
+    /// It does not answer.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The question is none: every node says so.
+    #[error("{0}")]
+    Invalid(String),
+    /// It could not do it.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// The nodes, as the API server reaches them.
+#[async_trait]
+pub trait Records: Send + Sync + 'static {
+    /// All members.
+    fn nodes(&self) -> Vec<Node>;
+
+    /// The parts of a node's answer. An error is the last of them.
+    async fn ask(
+        &self,
+        node: &str,
+        question: &Question,
+    ) -> Result<BoxStream<'static, Result<Bytes, RecordsError>>, RecordsError>;
+}
+
+/// The way to the nodes, once it is known.
+#[derive(Default)]
+pub struct Archive {
+    records: OnceLock<Arc<dyn Records>>,
+    rules: rules::Cache,
+    limits: Limits,
+}
+
+impl std::fmt::Debug for Archive {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Archive({})", self.records.get().is_some())
+    }
+}
+
+impl Archive {
+    /// From now on nodes are asked so; the first call counts.
+    pub(crate) fn recall(&self, records: Arc<dyn Records>) {
+        let _ = self.records.set(records);
+    }
+
+    fn records(&self) -> Result<Arc<dyn Records>, ApiError> {
+        let missing = || ApiError::unavailable("this API server reaches no nodes");
+        self.records.get().cloned().ok_or_else(missing)
+    }
+}
+
+/// An authorized request.
+struct Asked<'a> {
+    shared: &'a Arc<ServerState>,
+    user: Arc<User>,
+    tenant: Arc<Tenant>,
+    query: Query,
+    lease: Lease,
+}
+
+impl Asked<'_> {
+    /// Runs part of a query off the serving threads: see [`Tenant::evaluate`].
+    async fn evaluate<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Budget) -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        self.tenant.evaluate(EVALUATION_TIMEOUT, work).await
+    }
+
+    /// A response whose body is charged to the tenant until it is sent.
+    fn respond(&self, code: u16, media: &'static str, body: Vec<u8>) -> Result<Response<ReplyBody>, ApiError> {
+        Ok(plain(code, media, ReplyBody::Full(self.tenant.buffer(body)?)))
+    }
+}
+
+/// Whether a path is one of the monitoring routes.
+pub(crate) fn serves(segments: &[String]) -> bool {
+    routes::find(segments).is_some()
+}
+
+/// Handles a request for a path that [`serves`] accepts.
+pub(crate) async fn answer(
+    shared: &Arc<ServerState>,
+    session: &Session,
+    head: &Head,
+    (body, upgrade): (Incoming, Option<OnUpgrade>),
+    lease: Lease,
+) -> Result<Response<ReplyBody>, ApiError> {
+    let (endpoint, rest) = routes::find(&head.segments).ok_or_else(ApiError::no_such_path)?;
+    let user = match authorize(shared, session, head, endpoint).await {
+        Ok(user) => user,
+        Err(error) => {
+            dismiss(body);
+            return Err(error);
+        }
+    };
+    let (tenant, timeout) = (shared.archive.limits.tenant(&user.name), shared.config.request_timeout());
+    let serving = async move {
+        // In this order, so that the requests that wait behind their own tenant hold no seat of a priority level.
+        let _admitted = tenant.admit().await?;
+        let _seat = shared.flow.place(&Attributes::path(&user, "get", &head.path), true, timeout).await?;
+        let query = parameters(shared, head, body).await?;
+        let asked = Asked { shared, user, tenant, query, lease };
+        let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
+        match endpoint {
+            Endpoint::Logs => logs::answer(asked).await,
+            Endpoint::Events => events::answer(asked).await,
+            Endpoint::StateMetrics => {
+                state_metrics::answer(asked).await.map(|response| compress::maybe(head, response))
+            }
+            Endpoint::LokiTail => {
+                let socket = Socket::agree(shared, head, upgrade)?;
+                Ok(socket.send(loki::tail::messages(asked).await?))
+            }
+            Endpoint::Loki => loki::answer(asked, &rest).await,
+            Endpoint::Prometheus => prometheus::answer(asked, &rest).await,
+        }
+    };
+    tokio::time::timeout(timeout, serving).await.map_err(|_| ApiError::timeout())?
+}
+
+async fn authorize(
+    shared: &Arc<ServerState>,
+    session: &Session,
+    head: &Head,
+    endpoint: Endpoint,
+) -> Result<Arc<User>, ApiError> {
+    let nobody = User::default();
+    let user = authentication::user(shared, session, head, &Attributes::path(&nobody, "get", &head.path)).await?;
+    permissions::require_any(shared, &user, &endpoint.permissions()).await?;
+    Ok(user)
+}
+
+/// The request's parameters. Grafana posts long queries as a form.
+async fn parameters(shared: &ServerState, head: &Head, body: Incoming) -> Result<Query, ApiError> {
+    let form = match head.method {
+        Method::GET | Method::HEAD => Query::default(),
+        Method::POST => {
+            let media = head.text(header::CONTENT_TYPE).unwrap_or_default();
+            if !media.starts_with("application/x-www-form-urlencoded") {
+                return Err(ApiError::bad_request("a form is expected: application/x-www-form-urlencoded"));
+            }
+            Query::parse(&String::from_utf8_lossy(&body::read(body, shared.config.body_timeout()).await?))
+        }
+        _ => return Err(ApiError::method_not_allowed()),
+    };
+    let pairs = || head.query.pairs().chain(form.pairs());
+    if pairs().map(|(name, value)| name.len() + value.len()).sum::<usize>() > PARAMETER_BYTES_MAX {
+        return Err(ApiError::bad_request(format!("the parameters are longer than {PARAMETER_BYTES_MAX} bytes")));
+    }
+    Ok(Query::from_pairs(pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_sample_is_read_and_written() {
+        const SAMPLE: &str = r#"{"logs":{"namespaces":["d"],"selector":"app=web","matchers":[{"label":"pod","operator":"=~","value":"a.*"}],"filters":[{"operator":"!=","pattern":"x"}],"since":"2026-01-02T03:04:05Z","until":null,"limit":5,"newest":true,"follow":false,"onlySources":false}}"#;
+        let question: Question = serde_json::from_str(SAMPLE).expect("a question");
+        assert_eq!(serde_json::to_string(&question).expect("JSON"), SAMPLE);
+        let events = Question::Events(::logs::Question::default());
+        assert!(serde_json::to_string(&events).expect("JSON").starts_with(r#"{"events":{"namespaces":null"#));
+        let refused = serde_json::to_string(&RecordsError::Invalid("why".into())).expect("JSON");
+        assert_eq!(refused, r#"{"Invalid":"why"}"#);
+    }
+}

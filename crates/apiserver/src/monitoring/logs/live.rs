@@ -1,0 +1,167 @@
+//! Lines as they are written, on all nodes. Main type: [`Live`].
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{
+    Stream, StreamExt,
+    future::join_all,
+    stream::{self, BoxStream, SelectAll},
+};
+use jiff::{SignedDuration, Timestamp};
+use logs::{Answer, Question};
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use crate::{
+    monitoring::{Records, RecordsError, fan_out},
+    status::ApiError,
+};
+
+/// How often nodes are looked for that are new, or back.
+const LOOK_PERIOD: Duration = Duration::from_secs(5);
+
+/// A part of a node's answer; `None` at its end.
+type Part = (String, Option<Result<Bytes, RecordsError>>);
+
+/// What who follows is told.
+pub(in crate::monitoring) enum News {
+    /// Some lines of one node.
+    Lines(Answer),
+    /// A node's lines are missing from now on.
+    Warning(String),
+}
+
+/// What nodes are being followed.
+pub(in crate::monitoring) struct Live {
+    records: Arc<dyn Records>,
+    question: Question,
+    parts: SelectAll<BoxStream<'static, Part>>,
+    /// Who is followed, and from when on whoever is not would be.
+    nodes: BTreeMap<String, Followed>,
+    /// To be told first.
+    warnings: Vec<String>,
+}
+
+struct Followed {
+    since: Timestamp,
+    is_open: bool,
+    is_told: bool,
+}
+
+impl Live {
+    /// Begins to follow; every node that answers has heard of it on return, so that no line from `since` on is missed.
+    ///
+    /// # Errors
+    /// 400 where the question is none.
+    pub(in crate::monitoring) async fn open(
+        records: &Arc<dyn Records>,
+        question: &Question,
+        since: Timestamp,
+    ) -> Result<Self, ApiError> {
+        let question = Question { follow: true, since: Some(since), until: None, ..question.clone() };
+        let (parts, nodes) = (SelectAll::new(), BTreeMap::new());
+        let mut live = Self { records: records.clone(), question, parts, nodes, warnings: Vec::new() };
+        live.look().await?;
+        // Who asks has the same told of what was written before.
+        live.warnings.clear();
+        Ok(live)
+    }
+
+    /// Asks the nodes that are not followed yet.
+    async fn look(&mut self) -> Result<(), ApiError> {
+        let since = self.question.since.unwrap_or_default();
+        let mut closed = self.records.nodes();
+        closed.retain(|node| self.nodes.get(&node.name).is_none_or(|known| !known.is_open));
+        let mut asked = Vec::new();
+        for node in closed {
+            let known =
+                self.nodes.entry(node.name.clone()).or_insert(Followed { since, is_open: false, is_told: false });
+            match fan_out::silent(&node) {
+                Some(why) if !std::mem::replace(&mut known.is_told, true) => self.warnings.push(why),
+                Some(_) => {}
+                None => asked.push((node.name, known.since)),
+            }
+        }
+        let asking = asked.into_iter().map(|(node, since)| {
+            let (records, question) = (self.records.clone(), Question { since: Some(since), ..self.question.clone() });
+            async move {
+                let late = || RecordsError::Unreachable("it did not answer in time".to_owned());
+                let opened = timeout(fan_out::PATIENCE, open(&*records, &node, question)).await;
+                (node, opened.unwrap_or_else(|_| Err(late())))
+            }
+        });
+        for (node, opened) in join_all(asking).await {
+            match opened {
+                Ok(parts) => {
+                    let (name, end) = (node.clone(), node.clone());
+                    let parts = parts.map(move |part| (name.clone(), Some(part)));
+                    self.parts.push(parts.chain(stream::iter([(end, None)])).boxed());
+                    self.nodes.entry(node).and_modify(|known| (known.is_open, known.is_told) = (true, false));
+                }
+                Err(RecordsError::Invalid(why)) => return Err(ApiError::bad_request(why)),
+                Err(error) => self.lost(&node, &error.to_string()),
+            }
+        }
+        Ok(())
+    }
+
+    fn lost(&mut self, node: &str, why: &str) {
+        let Some(known) = self.nodes.get_mut(node) else { return };
+        known.is_open = false;
+        if !std::mem::replace(&mut known.is_told, true) {
+            self.warnings.push(fan_out::missing(node, why));
+        }
+    }
+
+    /// What is written and what goes missing, without end.
+    pub(in crate::monitoring) fn news(self) -> impl Stream<Item = News> + Send {
+        let mut ticks = interval(LOOK_PERIOD);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        stream::unfold((self, ticks), |(mut live, mut ticks)| async move {
+            loop {
+                if !live.warnings.is_empty() {
+                    return Some((News::Warning(live.warnings.remove(0)), (live, ticks)));
+                }
+                let found = tokio::select! {
+                    Some((node, part)) = live.parts.next() => live.take(&node, part),
+                    _ = ticks.tick() => {
+                        // The question was good a moment ago.
+                        let _ = live.look().await;
+                        None
+                    }
+                };
+                if let Some(found) = found.filter(|found| !found.lines.is_empty()) {
+                    return Some((News::Lines(found), (live, ticks)));
+                }
+            }
+        })
+    }
+
+    fn take(&mut self, node: &str, part: Option<Result<Bytes, RecordsError>>) -> Option<Answer> {
+        let read = match part {
+            Some(part) => part.and_then(|part| fan_out::read::<Answer>(&part)).map_err(|error| error.to_string()),
+            None => Err("it stopped".to_owned()),
+        };
+        let answer = read.inspect_err(|why| self.lost(node, why)).ok()?;
+        let last =
+            answer.lines.iter().map(|line| line.time.as_str()).max().and_then(|time| time.parse::<Timestamp>().ok());
+        if let (Some(last), Some(known)) = (last, self.nodes.get_mut(node)) {
+            known.since = known.since.max(last.saturating_add(SignedDuration::from_nanos(1)).unwrap_or(last));
+        }
+        Some(answer)
+    }
+}
+
+/// A node's parts, after the first: it tells that nothing is missed from then on.
+async fn open(
+    records: &dyn Records,
+    node: &str,
+    question: Question,
+) -> Result<BoxStream<'static, Result<Bytes, RecordsError>>, RecordsError> {
+    let mut parts = records.ask(node, &super::super::Question::Logs(question)).await?;
+    match parts.next().await {
+        Some(Ok(_)) => Ok(parts),
+        Some(Err(error)) => Err(error),
+        None => Err(RecordsError::Unreachable("it hung up".to_owned())),
+    }
+}

@@ -1,0 +1,202 @@
+//! Lines counted: `sum by (level) (count_over_time({app="web"}[1m]))`. Main functions: [`instant`], [`range`].
+//!
+//! Nodes count their own lines; what a query makes of the counts is Prometheus' language, and worked out as such.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ::logs::{
+    Answer, LINES_MAX, Question,
+    count::{self, Count, Counts, Tally},
+    logql::{self, Counted},
+};
+use jiff::SignedDuration;
+use promql::{Budget, Grid, Labels, NAME, POINT_BYTES, Query, QueryError, Series, Value, labels_bytes};
+
+use super::{Scope, labels, refused, span};
+use crate::{
+    monitoring::{
+        Asked,
+        encode::{self, QueryKind},
+        events,
+        fan_out::{self, Encoded},
+        times,
+    },
+    state::query_limits::Reservation,
+    status::ApiError,
+};
+
+/// Steps of a range, where it does not say how far apart they are; Loki's own.
+const STEPS_DEFAULT: i64 = 250;
+
+/// Most steps of a range; Loki's own.
+const STEPS_MAX: i64 = 11_000;
+
+const NANOS: i64 = 1_000_000;
+
+/// What a query says at one moment.
+pub(super) async fn instant(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
+    let now = clock::now();
+    let at = times::time(&asked.query, "time", now)?.unwrap_or(now);
+    let grid = Grid { start: at.as_millisecond(), step: 1, count: 1 };
+    run(asked, query, (QueryKind::Instant, grid)).await
+}
+
+/// What it says over a range.
+pub(super) async fn range(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
+    run(asked, query, (QueryKind::Range, grid(asked)?)).await
+}
+
+fn grid(asked: &Asked<'_>) -> Result<Grid, ApiError> {
+    let (since, until) = span(asked)?;
+    let (start, end) = (since.as_millisecond(), until.as_millisecond());
+    let step = match asked.query.get("step") {
+        None => ((end - start) / STEPS_DEFAULT).max(1000),
+        Some(text) => {
+            let seconds = text.parse().ok().or_else(|| Some(text.parse::<SignedDuration>().ok()?.as_secs_f64()));
+            let step = seconds.map(|seconds: f64| (seconds * 1000.0) as i64).filter(|step| *step > 0);
+            step.ok_or_else(|| ApiError::bad_request(format!("step: {text:?} is no duration such as 15s")))?
+        }
+    };
+    let count = (end - start).div_euclid(step) + 1;
+    match usize::try_from(count) {
+        Ok(count) if count as i64 <= STEPS_MAX => Ok(Grid { start, step, count }),
+        Ok(_) => {
+            Err(ApiError::bad_request(format!("step: there are more than {STEPS_MAX} of them: give a larger one")))
+        }
+        Err(_) => Err(ApiError::bad_request("end: it is before start")),
+    }
+}
+
+/// How many bytes were written in a time, by the labels that are asked for.
+pub(super) async fn volume(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
+    let (since, until) = span(asked)?;
+    let range = until.duration_since(since).as_secs().max(1);
+    let grid = Grid { start: until.as_millisecond(), step: 1, count: 1 };
+    run(asked, &of_volume(asked, query, range)?, (QueryKind::Instant, grid)).await
+}
+
+/// The same for each step.
+pub(super) async fn volumes(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
+    range(asked, &of_volume(asked, query, (grid(asked)?.step / 1000).max(1))?).await
+}
+
+fn of_volume(asked: &Asked<'_>, query: &str, seconds: i64) -> Result<String, ApiError> {
+    let (matchers, _) = logql::parse(query).map_err(|error| refused(&error))?;
+    let named = asked.query.get("targetLabels").filter(|labels| !labels.is_empty()).map(ToOwned::to_owned);
+    let labels = named.unwrap_or_else(|| matchers.iter().map(|one| one.label.as_str()).collect::<Vec<_>>().join(","));
+    let limit = asked.query.get("limit").and_then(|limit| limit.parse::<usize>().ok()).unwrap_or(100);
+    Ok(format!("topk({limit}, sum by ({labels}) (bytes_over_time({query}[{seconds}s])))"))
+}
+
+async fn run(asked: &Asked<'_>, query: &str, (kind, grid): (QueryKind, Grid)) -> Result<Vec<u8>, ApiError> {
+    let (left, counts) = logql::numbers(query).map_err(|error| refused(&error))?;
+    let refuse = |error: QueryError| ApiError::bad_request(error.to_string());
+    let parsed = Query::parse(&left).map_err(refuse)?;
+    let level = ["detected_level", "level"].into_iter().find(|label| left.contains(label));
+    let mut fetched = Vec::new();
+    for counted in counts {
+        fetched.push(fetch(asked, counted, level, grid).await?);
+    }
+    let evaluating = asked.evaluate(move |budget| {
+        let (mut series, mut warnings) = (Vec::new(), BTreeSet::new());
+        for (index, one) in fetched.into_iter().enumerate() {
+            series.extend(one.series(&logql::name(index), grid, budget, &mut warnings)?);
+        }
+        let (mut value, _) = parsed.run(grid, &series, budget)?;
+        drop(series);
+        budget.release_to(value.bytes());
+        if let Value::Vector(rows) = &mut value {
+            // The name was only ours.
+            rows.iter_mut().for_each(|row| drop(row.labels.remove(NAME)));
+        }
+        encode::response(value, (kind, grid), &Vec::from_iter(warnings), budget)
+    });
+    evaluating.await?.map_err(refuse)
+}
+
+/// The data for one range aggregation of a query.
+struct Fetched {
+    count: Count,
+    /// The seconds of the range for a rate, and otherwise 1.
+    divisor: f64,
+    /// The label for a line's level, if the query uses one.
+    level: Option<&'static str>,
+    /// The nodes' counts of log lines.
+    lines: Encoded,
+    /// Events, which are counted here.
+    events: Option<(Answer, Reservation)>,
+}
+
+async fn fetch(
+    asked: &Asked<'_>,
+    counted: Counted,
+    level: Option<&'static str>,
+    grid: Grid,
+) -> Result<Fetched, ApiError> {
+    let Counted { matchers, filters, range, offset, bytes, per_second } = counted;
+    let scope = Scope::of(asked, matchers, filters, false).await?;
+    let nanos = |duration: SignedDuration| i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX);
+    let count = Count {
+        start: grid.start.saturating_mul(NANOS).saturating_sub(nanos(offset)),
+        step: grid.step.saturating_mul(NANOS),
+        steps: grid.count,
+        range: nanos(range),
+        bytes,
+        levels: level.is_some(),
+        ..Count::default()
+    };
+    let (mut lines, mut events) = (Encoded::default(), None);
+    if let Some(selected) = scope.lines {
+        let question = super::super::Question::Counts(Count { lines: selected, ..count.clone() });
+        let records = asked.shared.archive.records()?;
+        lines = fan_out::encoded((&*records, &asked.tenant), &question).await?;
+    }
+    if let (Some(selected), Some((since, until))) = (scope.events, Tally::span(&count)) {
+        let how = Question { since: Some(since), until: Some(until), limit: LINES_MAX, newest: true, ..selected };
+        let (found, warnings) = events::search(asked, events::newest(asked).await?, &how).await?;
+        lines.warnings.extend(warnings);
+        let reservation = asked.tenant.reserve(found.text_bytes())?;
+        events = Some((found, reservation));
+    }
+    Ok(Fetched { count, divisor: if per_second { range.as_secs_f64() } else { 1.0 }, level, lines, events })
+}
+
+impl Fetched {
+    /// The counts, as series of this name with a point for each step. Blocking.
+    fn series(
+        self,
+        name: &str,
+        grid: Grid,
+        budget: &Budget,
+        warnings: &mut BTreeSet<String>,
+    ) -> Result<Vec<Series>, QueryError> {
+        let Self { count, divisor, level, lines, events } = self;
+        let of_events = events.map(|(found, _)| count::of(&found, &count)).transpose();
+        let of_events = of_events.map_err(|error| QueryError::Failed(error.to_string()))?;
+        warnings.extend(lines.warnings);
+        let of_lines = lines.nodes.iter().flat_map(|(parts, _)| parts).map(|part| fan_out::read::<Counts>(part));
+        let mut all: BTreeMap<Labels, Vec<(i64, Option<f64>)>> = BTreeMap::new();
+        for counts in of_events.map(Ok).into_iter().chain(of_lines) {
+            let counts =
+                counts.map_err(|error| QueryError::Failed(format!("a node's counts cannot be read: {error}")))?;
+            if counts.late {
+                warnings.insert("some logs were not read in time: ask for less time, or for fewer pods".to_owned());
+            }
+            for one in counts.series {
+                let mut labels = labels(&one.source, one.is_error);
+                labels.insert(NAME.to_owned(), name.to_owned());
+                labels.extend(level.map(|label| (label.to_owned(), one.level)));
+                budget.reserve(labels_bytes(&labels) + grid.count * POINT_BYTES)?;
+                // A step in which nothing was written has no value.
+                let points = all.entry(labels).or_insert_with(|| grid.times().map(|at| (at, None)).collect());
+                for (step, value) in one.values.into_iter().filter(|(_, value)| *value > 0) {
+                    // The step comes from another node, so it may be out of range.
+                    if let Some((_, sum)) = points.get_mut(step) {
+                        *sum.get_or_insert(0.0) += value as f64 / divisor;
+                    }
+                }
+            }
+        }
+        Ok(all.into_iter().map(|(labels, points)| Series { labels, points }).collect())
+    }
+}

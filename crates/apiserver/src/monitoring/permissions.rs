@@ -1,0 +1,167 @@
+//! Decides whose logs, events and metrics a user may read: those of the namespaces in which the user may read the
+//! live equivalent. Main functions: [`require_any`], [`namespaces`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ::logs::Creation;
+use api::{kinds::namespace::NAMESPACE, meta};
+use auth::{Attributes, user::ANONYMOUS};
+use futures::{
+    FutureExt, StreamExt,
+    future::{self, BoxFuture},
+};
+use jiff::Timestamp;
+use store::{Event, Freshness, Scope, View};
+
+use super::Asked;
+use crate::{authorizer, object, pipeline::User, state::ServerState, status::ApiError};
+
+/// A permission: verb, API group, resource and subresource.
+pub(super) type Right = [&'static str; 4];
+
+/// What `kubectl logs` needs.
+pub(super) const LOGS: Right = ["get", "", "pods", "log"];
+
+/// What `kubectl events` needs.
+pub(super) const EVENTS: Right = ["list", "", "events", ""];
+
+/// What `kubectl top pods` needs.
+pub(super) const POD_METRICS: Right = ["list", "metrics.k8s.io", "pods", ""];
+
+/// What `kubectl top nodes` needs.
+pub(super) const NODE_METRICS: Right = ["list", "metrics.k8s.io", "nodes", ""];
+
+/// The records that a user may read.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Readable {
+    /// `None` means all namespaces.
+    pub(super) namespaces: Option<BTreeSet<String>>,
+    /// When each namespace was created, unless the permission is cluster-wide. A RoleBinding gives no access to the
+    /// records of an earlier namespace with the same name.
+    pub(super) created: BTreeMap<String, Creation>,
+}
+
+impl Readable {
+    /// Only these namespaces, each since its creation.
+    pub(super) fn only(view: &View, mut namespaces: BTreeSet<String>) -> Self {
+        let creation = |name: &String| {
+            let record = view.get(&object::key(&NAMESPACE, "", name))?;
+            let time: Timestamp = meta::text(&object::decode(record), "creationTimestamp").parse().ok()?;
+            Some((name.clone(), Creation { time, revision: record.created.0 }))
+        };
+        let created: BTreeMap<String, Creation> = namespaces.iter().filter_map(creation).collect();
+        namespaces.retain(|name| created.contains_key(name));
+        Self { namespaces: Some(namespaces), created }
+    }
+
+    /// A log or event query that is restricted to these records.
+    pub(super) fn question(self) -> ::logs::Question {
+        ::logs::Question { namespaces: self.namespaces, created: self.created, ..::logs::Question::default() }
+    }
+}
+
+/// Checks that the user has at least one of the permissions, cluster-wide or in some namespace. It needs nothing from
+/// the request's parameters, so it runs before the body is read.
+///
+/// # Errors
+/// 403 that names the first permission.
+pub(super) async fn require_any(shared: &ServerState, user: &User, rights: &[Right]) -> Result<(), ApiError> {
+    if rights.iter().any(|right| is_cluster_wide(shared, user, *right)) {
+        return Ok(());
+    }
+    let has_any = |view: View| {
+        rights.iter().any(|right| is_cluster_wide(shared, user, *right))
+            || rights.iter().any(|right| allowed(shared, &view, user, *right).next().is_some())
+    };
+    if has_any(shared.storage.read(Freshness::Any).await?) {
+        return Ok(());
+    }
+    let first = rights.first().ok_or_else(ApiError::no_such_path)?;
+    // Before this denies, it waits for the authorizer to catch up, so a binding that was just created counts below.
+    let Err(denied) = authorizer::request(shared, &within(user, *first, "")).await else { return Ok(()) };
+    if has_any(shared.storage.read(Freshness::Any).await?) { Ok(()) } else { Err(denied) }
+}
+
+/// The records that a permission gives access to, in the `named` namespaces or, if there are none, in all.
+///
+/// # Errors
+/// 403 if the user lacks the permission in a named namespace, or has it nowhere.
+pub(super) async fn namespaces(asked: &Asked<'_>, right: Right, named: BTreeSet<String>) -> Result<Readable, ApiError> {
+    let (shared, user) = (asked.shared, &*asked.user);
+    if !named.is_empty() {
+        for namespace in &named {
+            authorizer::request(shared, &within(user, right, namespace)).await?;
+        }
+        if is_cluster_wide(shared, user, right) {
+            return Ok(Readable { namespaces: Some(named), created: BTreeMap::new() });
+        }
+        return Ok(Readable::only(&shared.storage.read(Freshness::Any).await?, named));
+    }
+    let Err(denied) = authorizer::request(shared, &within(user, right, "")).await else {
+        return Ok(Readable::default());
+    };
+    let view = shared.storage.read(Freshness::Any).await?;
+    let names: BTreeSet<String> = allowed(shared, &view, user, right).collect();
+    if names.is_empty() { Err(denied) } else { Ok(Readable::only(&view, names)) }
+}
+
+/// The last line of a stream that [`any_deleted`] ended.
+pub(super) const STREAM_ENDED: &str =
+    "the stream ended because a namespace was deleted or changes were missed: start it again";
+
+/// A future that resolves when one of these namespaces is deleted, or when that can no longer be ruled out. A stream must
+/// end then, or it would show its reader the records of the next namespace with that name.
+pub(super) async fn any_deleted(
+    asked: &Asked<'_>,
+    created: &BTreeMap<String, Creation>,
+) -> Result<BoxFuture<'static, ()>, ApiError> {
+    if created.is_empty() {
+        return Ok(future::pending().boxed());
+    }
+    let view = asked.shared.storage.read(Freshness::Any).await?;
+    let is_current = |(name, creation): (&String, &Creation)| {
+        view.get(&object::key(&NAMESPACE, "", name)).is_some_and(|record| record.created.0 == creation.revision)
+    };
+    if !created.iter().all(is_current) {
+        return Ok(future::ready(()).boxed());
+    }
+    let scope = Scope { prefix: object::prefix(&NAMESPACE, ""), index: None };
+    let (mut changes, created) = (asked.shared.storage.watch(scope, view.revision())?, created.clone());
+    Ok(Box::pin(async move {
+        let deletes =
+            |event: &Event| event.new.is_none() && created.contains_key(object::name_of(&event.subject().key));
+        while let Some(Ok(batch)) = changes.next().await {
+            if batch.iter().any(|event| deletes(event)) {
+                return;
+            }
+        }
+    }))
+}
+
+/// Whether the user has the permission in all namespaces.
+pub(super) fn is_cluster_wide(shared: &ServerState, user: &User, right: Right) -> bool {
+    shared.rules.ask(&within(user, right, "")).is_allowed()
+}
+
+/// The namespaces in which the user has the permission. There are none for anonymous users, who must not be able to
+/// make the server scan every namespace.
+pub(super) fn allowed<'a>(
+    shared: &'a ServerState,
+    view: &'a View,
+    user: &'a User,
+    right: Right,
+) -> impl Iterator<Item = String> + 'a {
+    static PREFIX: std::sync::LazyLock<store::Key> = std::sync::LazyLock::new(|| object::prefix(&NAMESPACE, ""));
+    let records = view.range(&PREFIX, None).take_while(move |_| user.name != ANONYMOUS);
+    let names = records.map(|record| object::name_of(&record.key));
+    names.filter(move |name| shared.rules.ask(&within(user, right, name)).is_allowed()).map(str::to_owned)
+}
+
+/// The authorization request for a permission in a namespace, or cluster-wide if the name is empty.
+pub(super) fn within<'a>(
+    user: &'a User,
+    [verb, group, resource, subresource]: Right,
+    namespace: &'a str,
+) -> Attributes<'a> {
+    Attributes { subresource, ..Attributes::resource(user, verb, group, resource, namespace, "") }
+}

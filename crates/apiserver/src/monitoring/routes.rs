@@ -1,0 +1,53 @@
+//! The routes below `/mesh`, and the permissions that each requires. A path that is not in [`ROUTES`] is not served.
+
+use state_metrics::KINDS;
+
+use super::permissions::{EVENTS, LOGS, NODE_METRICS, POD_METRICS, Right};
+
+/// What serves a route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Endpoint {
+    Logs,
+    Events,
+    StateMetrics,
+    LokiTail,
+    Loki,
+    Prometheus,
+}
+
+/// Paths and their endpoints. A path that ends with a slash is a prefix. The first match counts.
+const ROUTES: &[(&str, Endpoint)] = &[
+    ("/mesh/v1/logs", Endpoint::Logs),
+    ("/mesh/v1/events", Endpoint::Events),
+    ("/mesh/v1/state-metrics", Endpoint::StateMetrics),
+    ("/mesh/loki/api/v1/tail", Endpoint::LokiTail),
+    ("/mesh/loki/api/v1/", Endpoint::Loki),
+    ("/mesh/prometheus/api/v1/", Endpoint::Prometheus),
+];
+
+impl Endpoint {
+    /// A caller needs at least one of these, cluster-wide or in some namespace.
+    pub(super) fn permissions(self) -> Vec<Right> {
+        match self {
+            Self::Logs | Self::LokiTail => vec![LOGS],
+            Self::Events => vec![EVENTS],
+            Self::StateMetrics => KINDS.iter().map(|one| ["list", one.kind.group, one.kind.plural, ""]).collect(),
+            Self::Loki => vec![LOGS, EVENTS],
+            Self::Prometheus => vec![POD_METRICS, NODE_METRICS],
+        }
+    }
+}
+
+/// The paths of all monitoring routes. A path that ends with a slash stands for everything below it.
+pub fn paths() -> impl Iterator<Item = &'static str> {
+    ROUTES.iter().map(|(path, _)| *path)
+}
+
+/// The endpoint for a path, and the segments below its prefix.
+pub(super) fn find(segments: &[String]) -> Option<(Endpoint, &[String])> {
+    ROUTES.iter().find_map(|(path, endpoint)| {
+        let wanted: Vec<&str> = path.trim_matches('/').split('/').collect();
+        let (start, rest) = segments.split_at_checked(wanted.len())?;
+        (start == wanted.as_slice() && (rest.is_empty() || path.ends_with('/'))).then_some((*endpoint, rest))
+    })
+}

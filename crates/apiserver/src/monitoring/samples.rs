@@ -1,0 +1,150 @@
+//! Decodes the metric blocks that nodes return and merges them into series. Blocking. Main functions: [`load`], [`label_sets`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use history::{Block, Run};
+use promql::{Budget, Labels, POINT_BYTES, QueryError, Series, labels_bytes};
+
+use super::{fan_out::Encoded, state_metrics::Sight};
+
+/// Memory of one sample while it is loaded: as a value of a block, and as a point of a series.
+const SAMPLE_BYTES: usize = size_of::<f64>() + POINT_BYTES;
+
+/// The series that the user may see. They stay reserved in `budget`.
+pub(super) fn load(encoded: &mut Encoded, sight: &mut Sight, budget: &Budget) -> Result<Vec<Series>, QueryError> {
+    let mut all: BTreeMap<Labels, Series> = BTreeMap::new();
+    for (parts, _reservation) in std::mem::take(&mut encoded.nodes) {
+        let mut whole = Block::default();
+        for block in decoded(parts, &mut encoded.warnings) {
+            budget.reserve(block.runs.iter().map(|run| run.values.len() * SAMPLE_BYTES).sum())?;
+            let known = whole.runs.len();
+            whole.extend(block);
+            // A series that continues from the previous hour is charged for its labels only once.
+            budget.reserve(whole.runs[known..].iter().map(|run| 2 * labels_bytes(&labels(run))).sum())?;
+        }
+        add(whole, &mut all);
+    }
+    let visible = |mut series: Series| {
+        let since = sight.visible_since(&series.labels)?;
+        series.points.retain(|(at, _)| *at >= since);
+        Some(series)
+    };
+    Ok(all.into_values().filter_map(visible).collect())
+}
+
+/// The distinct label sets that the user may see.
+pub(super) fn label_sets(
+    encoded: &mut Encoded,
+    sight: &mut Sight,
+    budget: &Budget,
+) -> Result<BTreeSet<Labels>, QueryError> {
+    let mut all = BTreeSet::new();
+    for (parts, _reservation) in std::mem::take(&mut encoded.nodes) {
+        for run in decoded(parts, &mut encoded.warnings).flat_map(|block| block.runs) {
+            let labels: Labels = run.labels.into_iter().collect();
+            if !all.contains(&labels) && sight.visible_since(&labels).is_some() {
+                // Once here, and once more for the response.
+                budget.reserve(2 * labels_bytes(&labels))?;
+                all.insert(labels);
+            }
+        }
+    }
+    Ok(all)
+}
+
+fn decoded(parts: Vec<Vec<u8>>, warnings: &mut Vec<String>) -> impl Iterator<Item = Block> {
+    parts.into_iter().filter_map(|part| {
+        let decoded = Block::decode(&part, None).map(|(block, _)| block);
+        decoded.inspect_err(|error| warnings.push(format!("some of a node's metrics are missing: {error}"))).ok()
+    })
+}
+
+fn labels(run: &Run) -> Labels {
+    run.labels.iter().cloned().collect()
+}
+
+/// A value and its time; `None` where there was none any more.
+type Point = (i64, Option<f64>);
+
+/// How long after a figure ended on one node another may go on with it: who leads tells of the cluster's objects, and that may change.
+const HANDOVER: i64 = 65_000;
+
+/// Adds a node's figures. Where one ended, that is a point too: it does not count for some minutes more.
+fn add(block: Block, all: &mut BTreeMap<Labels, Series>) {
+    let Block { ticks, runs } = block;
+    let mut own: BTreeMap<Labels, Vec<Point>> = BTreeMap::new();
+    for run in runs {
+        let known = own.entry(run.labels.into_iter().collect()).or_default();
+        if known.is_empty() {
+            known.reserve_exact(run.values.len() + 1);
+        }
+        let end = ticks.get(run.first + run.values.len()).map(|at| (*at, None));
+        let points = ticks[run.first..].iter().copied().zip(run.values.into_iter().map(Some));
+        for point in points.chain(end) {
+            match known.last_mut() {
+                // It went on at once, after all.
+                Some(last) if last.0 == point.0 && last.1.is_none() => *last = point,
+                Some(last) if last.0 >= point.0 => {}
+                _ => known.push(point),
+            }
+        }
+    }
+    for (labels, points) in own {
+        let series = all.entry(labels.clone()).or_insert_with(|| Series { labels, points: Vec::new() });
+        join(&mut series.points, points);
+    }
+}
+
+/// Puts together what several nodes told of one figure.
+fn join(known: &mut Vec<Point>, other: Vec<Point>) {
+    if known.is_empty() {
+        return *known = other;
+    }
+    known.extend(other);
+    known.sort_by_key(|(at, value)| (*at, value.is_none()));
+    known.dedup_by_key(|(at, _)| *at);
+    let next: Vec<Option<i64>> = known.iter().skip(1).map(|(at, value)| value.map(|_| *at)).chain([None]).collect();
+    let mut next = next.into_iter();
+    known.retain(|(at, value)| {
+        let next = next.next().flatten();
+        value.is_some() || next.is_none_or(|next| next - at > HANDOVER)
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_figure_that_ended_says_so() {
+        let labels = || vec![("a".to_owned(), "b".to_owned())];
+        let run = |first, values: &[f64]| Run { labels: labels(), first, values: values.to_vec() };
+        let check = |runs: Vec<Run>, expect: &[(i64, Option<f64>)]| {
+            let mut all = BTreeMap::new();
+            add(Block { ticks: vec![1, 2, 3, 4], runs }, &mut all);
+            assert_eq!(all.values().next().expect("a series").points, expect);
+        };
+        check(vec![run(0, &[1.0, 2.0])], &[(1, Some(1.0)), (2, Some(2.0)), (3, None)]);
+        check(vec![run(0, &[1.0]), run(3, &[4.0])], &[(1, Some(1.0)), (2, None), (4, Some(4.0))]);
+        check(
+            vec![run(0, &[1.0]), run(1, &[2.0, 3.0, 4.0])],
+            &[(1, Some(1.0)), (2, Some(2.0)), (3, Some(3.0)), (4, Some(4.0))],
+        );
+    }
+
+    #[test]
+    fn a_figure_may_go_on_at_another_node() {
+        let labels = || vec![("a".to_owned(), "b".to_owned())];
+        let mut all = BTreeMap::new();
+        let mut tell = |ticks: &[i64], values: &[f64]| {
+            let runs = vec![Run { labels: labels(), first: 0, values: values.to_vec() }];
+            add(Block { ticks: ticks.to_vec(), runs }, &mut all);
+        };
+        tell(&[70_000, 100_000], &[3.0, 4.0]);
+        tell(&[0, 30_000, 60_000], &[1.0, 2.0]);
+        tell(&[300_000], &[5.0]);
+        let expect = [(0, 1.0), (30_000, 2.0), (70_000, 3.0), (100_000, 4.0), (300_000, 5.0)]
+            .map(|(at, value)| (at, Some(value)));
+        assert_eq!(all.values().next().expect("a series").points, expect);
+    }
+}

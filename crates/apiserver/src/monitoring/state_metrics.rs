@@ -1,0 +1,195 @@
+//! `GET /mesh/v1/state-metrics`: what objects say, as kube-state-metrics tells Prometheus. Any API server answers for the whole cluster. Main
+//! items: [`answer`], and [`Sight`], which holds the same rights for what nodes kept of it.
+//!
+//! Who may list objects of a kind sees its figures, in the namespaces in which he may.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    fmt::Write,
+    io::Read,
+    sync::Arc,
+};
+
+use api::kinds::Kind;
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, stream};
+use http::Response;
+use promql::Budget;
+use state_metrics::{KINDS, Objects};
+use store::{Freshness, View};
+
+use super::{
+    Asked,
+    permissions::{self, Readable},
+};
+use crate::{
+    handler::plain,
+    http::body::ReplyBody,
+    object,
+    pipeline::User,
+    state::{ServerState, query_limits::Reservation},
+    status::ApiError,
+};
+
+/// Bytes of a family's text that gather before they are compressed: all figures of a name belong together, and an object has one of each.
+const OPEN_BYTES: usize = 64 << 10;
+
+/// Serves a scrape. The whole response is rendered and compressed first, so a client that reads slowly holds nothing
+/// but that memory, which is charged to its tenant.
+pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
+    let (sight, mut reservation) = (Sight::of(&asked).await?, asked.tenant.reserve(0)?);
+    let rendering = asked.tenant.evaluate(asked.shared.config.request_timeout(), move |budget| {
+        let mut texts = Vec::new();
+        for objects in KINDS {
+            texts.extend(render(&sight, objects, budget, &mut reservation)?);
+        }
+        Ok::<_, ApiError>((texts, reservation))
+    });
+    let (texts, reservation) = rendering.await??;
+    let parts = stream::iter(texts.into_iter().flat_map(Text::parts)).map(move |part| {
+        let _held = &reservation;
+        part
+    });
+    let body = ReplyBody::Stream(parts.take_until(asked.lease.ended().boxed()).boxed());
+    Ok(plain(200, "text/plain; version=0.0.4; charset=utf-8", body))
+}
+
+/// Renders the metric families of one kind, for the objects that the user may list.
+fn render(sight: &Sight, objects: &Objects, budget: &Budget, memory: &mut Reservation) -> Result<Vec<Text>, ApiError> {
+    let prefixes: Vec<store::Key> = match sight.namespaces(objects.kind) {
+        None => vec![object::prefix(objects.kind, "")],
+        Some(all) => all.iter().map(|namespace| object::prefix(objects.kind, namespace)).collect(),
+    };
+    let families: Vec<_> = objects.families().collect();
+    let mut texts: Vec<Text> = families.iter().map(|_| Text::default()).collect();
+    for record in prefixes.iter().flat_map(|prefix| sight.view.range(prefix, None)) {
+        budget.poll().map_err(|_| ApiError::timeout())?;
+        let mut compressed = 0;
+        objects.tell(&object::served(objects.kind, record), |index, labels, value| {
+            let (family, text) = (families[index], &mut texts[index]);
+            if text.is_empty() {
+                let kind = if family.is_counter() { "counter" } else { "gauge" };
+                text.open = format!("# TYPE {} {kind}\n", family.name);
+            }
+            compressed += text.push(family.name, labels, value);
+        });
+        memory.grow(compressed)?;
+    }
+    memory.grow(texts.iter().map(|text| text.open.capacity()).sum())?;
+    Ok(texts)
+}
+
+/// The lines of one family.
+#[derive(Default)]
+struct Text {
+    packed: Vec<Vec<u8>>,
+    open: String,
+}
+
+impl Text {
+    /// Appends a sample. Returns the size of the compressed part that this completed, or 0.
+    fn push(&mut self, name: &str, labels: &[(&str, &str)], value: f64) -> usize {
+        self.open.push_str(name);
+        for (at, (label, value)) in labels.iter().enumerate() {
+            self.open.push_str(if at == 0 { "{" } else { "," });
+            self.open.push_str(label);
+            self.open.push_str("=\"");
+            for one in value.chars() {
+                match one {
+                    '\\' => self.open.push_str("\\\\"),
+                    '"' => self.open.push_str("\\\""),
+                    '\n' => self.open.push_str("\\n"),
+                    other => self.open.push(other),
+                }
+            }
+            self.open.push('"');
+        }
+        // Into memory: there is nothing that could fail.
+        let _ = writeln!(self.open, "{} {value}", if labels.is_empty() { "" } else { "}" });
+        if self.open.len() <= OPEN_BYTES {
+            return 0;
+        }
+        // The same names over and over shrink to a twentieth.
+        let packed = zstd::stream::encode_all(self.open.as_bytes(), 1).unwrap_or_default();
+        let size = packed.capacity();
+        self.packed.push(packed);
+        self.open.clear();
+        size
+    }
+
+    fn is_empty(&self) -> bool {
+        self.packed.is_empty() && self.open.is_empty()
+    }
+
+    fn parts(self) -> impl Iterator<Item = Bytes> {
+        let whole = |packed: Vec<u8>| {
+            let mut text = Vec::new();
+            let read = zstd::Decoder::new(&packed[..]).and_then(|mut from| from.read_to_end(&mut text));
+            read.map(|_| Bytes::from(text)).unwrap_or_default()
+        };
+        self.packed.into_iter().map(whole).chain([Bytes::from(self.open)]).filter(|part| !part.is_empty())
+    }
+}
+
+/// Decides which object metrics a user may see. Its checks scan namespaces, so use it off the serving threads.
+pub(super) struct Sight {
+    shared: Arc<ServerState>,
+    user: Arc<User>,
+    view: View,
+    /// The kind that each metric name describes, if any.
+    kinds: HashMap<String, Option<&'static Kind>>,
+    /// By the kind's plural name.
+    readable: BTreeMap<&'static str, Readable>,
+}
+
+impl Sight {
+    pub(super) async fn of(asked: &Asked<'_>) -> Result<Self, ApiError> {
+        let view = asked.shared.storage.read(Freshness::Any).await?;
+        let (shared, user) = (asked.shared.clone(), asked.user.clone());
+        Ok(Self { shared, user, view, kinds: HashMap::new(), readable: BTreeMap::new() })
+    }
+
+    /// The namespaces in which the user may list a kind; `None` means all.
+    fn namespaces(&self, kind: &'static Kind) -> Option<BTreeSet<String>> {
+        let right = ["list", kind.group, kind.plural, ""];
+        match (permissions::is_cluster_wide(&self.shared, &self.user, right), kind.namespaced) {
+            (true, _) => None,
+            (false, true) => Some(permissions::allowed(&self.shared, &self.view, &self.user, right).collect()),
+            (false, false) => Some(BTreeSet::new()),
+        }
+    }
+
+    /// The time from which the user may see a series, in Unix milliseconds; `None` if the user may not see it at all.
+    pub(super) fn visible_since(&mut self, labels: &promql::Labels) -> Option<i64> {
+        let name = labels.get(promql::NAME).cloned().unwrap_or_default();
+        let kind = *self.kinds.entry(name).or_insert_with_key(|name| state_metrics::of(name).map(|one| one.kind));
+        let Some(kind) = kind else { return Some(i64::MIN) };
+        if !self.readable.contains_key(kind.plural) {
+            let readable = self.namespaces(kind).map(|names| Readable::only(&self.view, names));
+            self.readable.insert(kind.plural, readable.unwrap_or_default());
+        }
+        match &self.readable[kind.plural] {
+            Readable { namespaces: None, .. } => Some(i64::MIN),
+            Readable { created, .. } => Some(created.get(labels.get("namespace")?)?.time.as_millisecond()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_are_written_as_prometheus_reads_them() {
+        let mut text = Text::default();
+        text.push("a", &[("b", "x\"y\\z\n"), ("c", "")], 1.5);
+        text.push("a", &[], 1e9);
+        let told = |text: Text| text.parts().flat_map(|part| part.to_vec()).collect::<Vec<u8>>();
+        assert_eq!(String::from_utf8(told(text)).expect("text"), "a{b=\"x\\\"y\\\\z\\n\",c=\"\"} 1.5\na 1000000000\n");
+        let (mut long, lines) = (Text::default(), 20_000);
+        (0..lines).for_each(|number| _ = long.push("a", &[("pod", &number.to_string())], 0.0));
+        assert!(long.packed.len() > 2 && long.packed.iter().map(Vec::len).sum::<usize>() < 100_000);
+        let told = String::from_utf8(told(long)).expect("text");
+        assert_eq!((told.lines().count(), told.lines().last()), (lines, Some("a{pod=\"19999\"} 0")));
+    }
+}

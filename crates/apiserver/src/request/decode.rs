@@ -1,0 +1,295 @@
+//! From a request's bytes to an object that may be stored: parsing, its place, defaults, checks.
+//! What the rules are is in [`api`]; this is the order in which they run.
+
+use api::{
+    bounds,
+    facts::{self, Type},
+    field::Errors,
+    kinds::{Kind, NameRule, Subresource},
+    meta, names,
+    object_meta::{self, NameCheck},
+    status::Status,
+    strict::{self, DecodeError, Mode},
+    yaml,
+};
+use serde_json::Value;
+
+use super::route::Target;
+use crate::{
+    pipeline::{BodyType, Request},
+    status::ApiError,
+};
+
+/// What upstream puts before all that its parser of YAML says.
+const YAML_ERROR: &str = "error converting YAML to JSON";
+
+/// Parses a body in the type it was sent in, whatever it says.
+///
+/// # Errors
+/// 400 where it is malformed.
+pub fn parse(request: &Request) -> Result<Value, ApiError> {
+    read(request, None).map(|(value, _)| value)
+}
+
+/// The body as JSON, and what occurred twice in it. `ty` is what it is to be.
+fn read(request: &Request, ty: Option<&'static Type>) -> Result<(Value, Vec<String>), ApiError> {
+    match request.body_type {
+        BodyType::Protobuf => {
+            let value = api::protobuf::decode(&request.body).map_err(|e| malformed("protobuf", &e))?;
+            Ok((value, Vec::new()))
+        }
+        BodyType::Yaml | BodyType::Apply => read_yaml(request, ty),
+        _ => strict::parse(&request.body).map_err(|e| malformed("json", &e)),
+    }
+}
+
+/// Clients send JSON as YAML, which it is: that takes the shorter way unless something is odd about it.
+fn read_yaml(request: &Request, ty: Option<&'static Type>) -> Result<(Value, Vec<String>), ApiError> {
+    if request.body.first() == Some(&b'{')
+        && let Ok((value, complaints)) = strict::parse(&request.body)
+        && complaints.is_empty()
+    {
+        return Ok((value, complaints));
+    }
+    let found = yaml::parse(&request.body, ty);
+    found.map_err(|why| match request.body_type {
+        BodyType::Apply => ApiError::bad_request(format!("error decoding YAML: {YAML_ERROR}: {why}")),
+        _ => malformed("yaml", &format_args!("{YAML_ERROR}: {why}")),
+    })
+}
+
+fn malformed(what: &str, error: &dyn std::fmt::Display) -> ApiError {
+    ApiError::bad_request(format!("error decoding request body: {what}: {error}"))
+}
+
+/// Parses the object in a create's or update's body; tells of the fields it dropped.
+///
+/// # Errors
+/// 400 where it is malformed, or of another kind than the path's.
+pub fn object(request: &Request, mode: Mode) -> Result<(Value, Vec<String>), ApiError> {
+    let (kind, sub) = (request.target.kind, request.target.sub);
+    let ty = type_of(kind, sub);
+    let (mut object, duplicate) = read(request, ty)?;
+    let (group, version, name) = match sub.filter(|s| !s.version.is_empty()) {
+        Some(sub) => (sub.group, sub.version, sub.kind),
+        None => (kind.group, kind.version, sub.map_or(kind.kind, |s| s.kind)),
+    };
+    if object.is_object() {
+        if request.body_type == BodyType::Apply {
+            says_its_type(&object)?;
+        }
+        check_type(&mut object, group, version, name)?;
+    }
+    let conformed = match is_whole(kind, sub) {
+        true => kind.conform(&mut object),
+        false => strict::conform(&mut object, ty),
+    };
+    let unknown = conformed.map_err(|e| e.status(version, name))?;
+    let complaints = match request.body_type {
+        BodyType::Apply => declared(&object, (group, version, name), duplicate, &unknown, mode)?,
+        BodyType::Yaml if mode == Mode::Strict => match twice(&duplicate) {
+            Some(complaint) => [vec![complaint], unknown].concat(),
+            None => unknown,
+        },
+        BodyType::Yaml => duplicate.into_iter().chain(unknown).collect(),
+        _ => strict::in_order(&request.body, duplicate, unknown),
+    };
+    judge(complaints, (version, name), mode).map(|warnings| (object, warnings))
+}
+
+/// Whether the body is the object itself, as it is of `status`.
+fn is_whole(kind: &Kind, sub: Option<&Subresource>) -> bool {
+    sub.is_none_or(|sub| sub.type_name == kind.type_name)
+}
+
+fn type_of(kind: &Kind, sub: Option<&Subresource>) -> Option<&'static Type> {
+    if is_whole(kind, sub) { kind.ty() } else { facts::ty(sub.map_or("", |sub| sub.type_name)) }
+}
+
+/// Keys that occur twice in YAML are one complaint.
+fn twice(duplicate: &[String]) -> Option<String> {
+    (!duplicate.is_empty()).then(|| format!("{YAML_ERROR}: yaml: unmarshal errors:\n  {}", duplicate.join("\n  ")))
+}
+
+/// What to complain of in an applied configuration. Nobody can own a field that there is not, whatever the mode.
+fn declared(
+    config: &Value,
+    (group, version, kind): (&str, &str, &str),
+    duplicate: Vec<String>,
+    unknown: &[String],
+    mode: Mode,
+) -> Result<Vec<String>, ApiError> {
+    if let Some(complaint) = twice(&duplicate).filter(|_| mode == Mode::Strict) {
+        return Err(ApiError::bad_request(format!("error strict decoding YAML: {complaint}")));
+    }
+    if unknown.is_empty() {
+        return Ok(duplicate);
+    }
+    let path = |complaint: &String| complaint.trim_start_matches("unknown field ").trim_matches('"').to_owned();
+    let errors: Vec<String> =
+        unknown.iter().map(|complaint| format!(".{}: field not declared in schema", path(complaint))).collect();
+    let errors = if errors.len() == 1 { errors.concat() } else { format!("errors:\n  {}", errors.join("\n  ")) };
+    let (namespace, name) = (meta::namespace(config), meta::name(config));
+    let what = format!("{namespace}/{name}; {group}/{version}, Kind={kind}");
+    let message = format!("failed to create typed patch object ({what}): {errors}");
+    Err(Status::failure(500, "", message, None).into())
+}
+
+/// Drops fields that the type does not have; what to warn of.
+///
+/// # Errors
+/// 400 for a value of the wrong type, and for any complaint in strict mode.
+pub fn conform(
+    object: &mut Value,
+    type_name: &str,
+    (version, kind): (&str, &str),
+    mode: Mode,
+) -> Result<Vec<String>, ApiError> {
+    let unknown = strict::conform(object, facts::ty(type_name)).map_err(|e| e.status(version, kind))?;
+    judge(unknown, (version, kind), mode)
+}
+
+/// What to warn of; 400 in strict mode.
+fn judge(mut complaints: Vec<String>, (version, kind): (&str, &str), mode: Mode) -> Result<Vec<String>, ApiError> {
+    complaints.truncate(strict::COMPLAINTS_MAX);
+    match mode {
+        Mode::Strict if !complaints.is_empty() => Err(DecodeError::Strict(complaints).status(version, kind).into()),
+        Mode::Warn => Ok(complaints),
+        Mode::Strict | Mode::Ignore => Ok(Vec::new()),
+    }
+}
+
+/// An applied configuration has to say what it is.
+fn says_its_type(config: &Value) -> Result<(), ApiError> {
+    let (api_version, kind) = (meta::api_version(config), meta::kind(config));
+    if !api_version.is_empty() && !kind.is_empty() {
+        return Ok(());
+    }
+    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    Err(ApiError::bad_request(format!("invalid object type: {group}/{version}, Kind={kind}")))
+}
+
+/// Fills in `apiVersion` and `kind`, which may be absent but not others.
+fn check_type(object: &mut Value, group: &str, version: &str, kind: &str) -> Result<(), ApiError> {
+    let wanted = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
+    let (sent, sent_kind) = (meta::api_version(object), meta::kind(object));
+    if !sent.is_empty() && sent != wanted {
+        let message =
+            format!("the API version in the data ({sent}) does not match the expected API version ({wanted})");
+        return Err(ApiError::bad_request(message));
+    }
+    if !sent_kind.is_empty() && sent_kind != kind {
+        let message = format!("{sent_kind} in version {version:?} cannot be handled as a {kind}");
+        return Err(ApiError::bad_request(message));
+    }
+    object["apiVersion"] = wanted.into();
+    object["kind"] = kind.into();
+    Ok(())
+}
+
+/// Makes the object say the namespace of its path; name and namespace must not contradict it.
+///
+/// # Errors
+/// 400 where they do.
+pub fn check_place(target: &Target, object: &mut Value) -> Result<(), ApiError> {
+    let name = meta::name(object);
+    if !target.name.is_empty() {
+        if !name.is_empty() && name != target.name {
+            let url = &target.name;
+            let message = format!("the name of the object ({name}) does not match the name on the URL ({url})");
+            return Err(ApiError::bad_request(message));
+        }
+        meta::set_name(object, target.name.as_str());
+    }
+    if !target.kind.namespaced {
+        // Charts name one for all that they make; it says nothing here.
+        meta::set(object, "namespace", None);
+        return Ok(());
+    }
+    let namespace = meta::namespace(object);
+    if !namespace.is_empty() && namespace != target.namespace {
+        const MESSAGE: &str = "the namespace of the provided object does not match the namespace sent on the request";
+        return Err(ApiError::bad_request(MESSAGE));
+    }
+    meta::set_namespace(object, target.namespace.as_str());
+    Ok(())
+}
+
+/// Groups whose objects may have finalizers of any name, as custom ones may.
+const LENIENT: [&str; 3] = ["admissionregistration.k8s.io", "apiextensions.k8s.io", "apiregistration.k8s.io"];
+
+/// Checks a new object.
+///
+/// # Errors
+/// 422 with all that is wrong.
+pub fn validate(kind: &Kind, object: &Value) -> Result<(), ApiError> {
+    let mut errors = Errors::new();
+    object_meta::validate(object, kind.namespaced, name_check(kind), &mut errors);
+    if is_strict(kind) {
+        object_meta::check_finalizer_names(object, None, &mut errors);
+    }
+    kind.validate(object, None, &mut errors);
+    refuse(kind, meta::name(object), &errors)
+}
+
+fn is_strict(kind: &Kind) -> bool {
+    kind.hooks.custom.is_none() && !LENIENT.contains(&kind.group)
+}
+
+/// Checks a changed object against the old one; `part` is the subresource it was changed through, or empty.
+pub fn check_update(kind: &Kind, part: &str, new: &Value, old: &Value, errors: &mut Errors) {
+    object_meta::validate_update(new, old, errors);
+    if is_strict(kind) {
+        object_meta::check_finalizer_names(new, Some(old), errors);
+    }
+    kind.validate(new, Some(old), errors);
+    match kind.hooks.validate_part.filter(|_| !part.is_empty()) {
+        Some(validate) => validate(part, new, old, errors),
+        None => (kind.hooks.validate_update)(new, old, errors),
+    }
+}
+
+/// Checks the number of list items, before defaults and managed fields multiply their size.
+///
+/// # Errors
+/// 422 if there are too many.
+pub(crate) fn check_lists(kind: &Kind, new: &Value, old: Option<&Value>) -> Result<(), ApiError> {
+    let mut errors = Errors::new();
+    bounds::check_lists(new, old, &mut errors);
+    refuse(kind, meta::name(new), &errors)
+}
+
+/// Checks that an object in its final form can be read back.
+///
+/// # Errors
+/// 422 if it is nested too deep.
+pub(crate) fn check_depth(kind: &Kind, new: &Value, old: Option<&Value>) -> Result<(), ApiError> {
+    let mut errors = Errors::new();
+    bounds::check_depth(new, old, &mut errors);
+    refuse(kind, meta::name(new), &errors)
+}
+
+/// 422 if there are errors.
+///
+/// # Errors
+/// As said.
+pub fn refuse(kind: &Kind, name: &str, errors: &Errors) -> Result<(), ApiError> {
+    if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid(kind.group, kind.kind, name, errors)) }
+}
+
+fn name_check(kind: &Kind) -> NameCheck {
+    match kind.name_rule {
+        NameRule::DnsLabel => |name, prefix| names::dns1123_label(&base(name, prefix)),
+        NameRule::DnsSubdomain => |name, prefix| names::dns1123_subdomain(&base(name, prefix)),
+        NameRule::PathSegment => |name, prefix| match prefix {
+            true => names::path_segment_prefix(name),
+            false => names::path_segment(name),
+        },
+        NameRule::Any => |_, _| Vec::new(),
+    }
+}
+
+/// A prefix may end in a dash, since more comes after it.
+fn base(name: &str, prefix: bool) -> String {
+    if prefix { names::mask_trailing_dash(name) } else { name.to_owned() }
+}

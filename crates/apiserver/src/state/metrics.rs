@@ -1,0 +1,221 @@
+//! Metrics of the API server, under upstream's names.
+//! Spec: <https://kubernetes.io/docs/reference/instrumentation/metrics/>.
+
+use std::{sync::Arc, time::Duration};
+
+use auth::pod_security::{LevelVersion, Version};
+use parking_lot::Mutex;
+use prometheus_client::{
+    encoding::{EncodeLabelSet, text::encode},
+    metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
+    registry::Registry,
+};
+
+use crate::{
+    discovery::GIT_VERSION,
+    request::route::{Target, Verb},
+};
+
+/// Upper bounds of the duration buckets, in seconds; a subset of upstream's.
+const BUCKETS: [f64; 10] = [0.001, 0.005, 0.025, 0.05, 0.1, 0.2, 0.6, 1.0, 5.0, 30.0];
+
+/// Labels of a request. All values come from tables, so their number is bounded.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Labels {
+    verb: &'static str,
+    group: &'static str,
+    version: &'static str,
+    resource: &'static str,
+    subresource: &'static str,
+}
+
+/// The same with the answer's code.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Coded {
+    code: u16,
+    verb: &'static str,
+    group: &'static str,
+    version: &'static str,
+    resource: &'static str,
+    subresource: &'static str,
+}
+
+/// What objectives are set for.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Objective {
+    component: &'static str,
+    verb: &'static str,
+    scope: &'static str,
+    group: &'static str,
+    version: &'static str,
+    resource: &'static str,
+    subresource: &'static str,
+}
+
+/// As upstream's metrics tell a verb, and public rules ask for it.
+fn told(verb: Verb) -> &'static str {
+    match verb {
+        Verb::Get => "GET",
+        Verb::List => "LIST",
+        Verb::Watch => "WATCH",
+        Verb::Create => "POST",
+        Verb::Update => "PUT",
+        Verb::Patch => "PATCH",
+        Verb::Delete => "DELETE",
+        Verb::DeleteCollection => "DELETECOLLECTION",
+        Verb::Options => "OPTIONS",
+    }
+}
+
+/// How much of the cluster a request is about.
+fn scope(target: &Target) -> &'static str {
+    match (target.name.is_empty(), target.namespace.is_empty()) {
+        (false, _) => "resource",
+        (true, false) => "namespace",
+        (true, true) => "cluster",
+    }
+}
+
+/// Minor version of Kubernetes that this server is of.
+const MINOR: u32 = 36;
+
+/// What pod security said of a pod or a workload.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Judged<'a> {
+    /// `enforce`, `audit` or `warn`.
+    pub(crate) mode: &'static str,
+    /// By which it was judged.
+    pub(crate) of: LevelVersion,
+    /// It breaks that.
+    pub(crate) denied: bool,
+    /// It was to be created.
+    pub(crate) is_new: bool,
+    /// It is no workload.
+    pub(crate) is_pod: bool,
+    /// The subresource, or empty.
+    pub(crate) part: &'a str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Evaluation {
+    decision: &'static str,
+    mode: &'static str,
+    policy_level: &'static str,
+    policy_version: String,
+    request_operation: &'static str,
+    resource: &'static str,
+    subresource: String,
+}
+
+/// Counters of one server.
+#[derive(Debug)]
+pub struct Metrics {
+    registry: Mutex<Registry>,
+    requests: Family<Coded, Counter>,
+    durations: Family<Labels, Histogram>,
+    objectives: Family<Objective, Histogram>,
+    watches: Gauge,
+    in_flight: Family<Lane, Gauge>,
+    evaluations: Family<Evaluation, Counter>,
+}
+
+/// Requests are bounded in two lanes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Lane {
+    request_kind: &'static str,
+}
+
+/// Counts a running watch until it is dropped.
+#[derive(Debug)]
+pub struct Watching(Arc<Gauge>);
+
+impl Default for Metrics {
+    fn default() -> Self {
+        let mut registry = Registry::default();
+        let requests = Family::<Coded, Counter>::default();
+        let durations = Family::<Labels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
+        let objectives = Family::<Objective, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
+        let watches = Gauge::default();
+        // The text format appends `_total` to a counter's name.
+        registry.register("apiserver_request", "Requests by verb, resource and code", requests.clone());
+        registry.register("apiserver_request_duration_seconds", "Time to answer", durations.clone());
+        let help = "Time to answer what is no watch and no stream";
+        registry.register("apiserver_request_sli_duration_seconds", help, objectives.clone());
+        registry.register("apiserver_longrunning_requests", "Watches that are open", watches.clone());
+        let in_flight = Family::<Lane, Gauge>::default();
+        registry.register("apiserver_current_inflight_requests", "Requests being answered", in_flight.clone());
+        let evaluations = Family::<Evaluation, Counter>::default();
+        registry.register("pod_security_evaluations", "Pods and workloads judged by pod security", evaluations.clone());
+        // Rules that compare the versions of a cluster's parts look for this name.
+        let build = Family::<[(&'static str, &'static str); 1], Gauge>::default();
+        build.get_or_create(&[("git_version", GIT_VERSION)]).set(1);
+        registry.register("kubernetes_build_info", "The version that runs", build);
+        Self { registry: Mutex::new(registry), requests, durations, objectives, watches, in_flight, evaluations }
+    }
+}
+
+impl Metrics {
+    /// Lets others of the node register theirs.
+    pub fn register(&self, add: impl FnOnce(&mut Registry)) {
+        add(&mut self.registry.lock());
+    }
+
+    /// Counts one answered request.
+    pub(crate) fn observe(&self, target: Option<&Target>, verb: Option<Verb>, code: u16, took: Duration) {
+        let is_answered_at_once = verb.is_some_and(|verb| !matches!(verb, Verb::Watch | Verb::Options));
+        let verb = verb.map_or("", told);
+        let (group, version, resource) = target.map_or(("", "", ""), |t| (t.kind.group, t.kind.version, t.kind.plural));
+        let subresource = target.and_then(|t| t.sub).map_or("", |s| s.name);
+        self.requests.get_or_create(&Coded { code, verb, group, version, resource, subresource }).inc();
+        let labels = Labels { verb, group, version, resource, subresource };
+        self.durations.get_or_create(&labels).observe(took.as_secs_f64());
+        if let Some(target) = target.filter(|_| is_answered_at_once) {
+            let scope = scope(target);
+            let labels = Objective { component: "apiserver", verb, scope, group, version, resource, subresource };
+            self.objectives.get_or_create(&labels).observe(took.as_secs_f64());
+        }
+    }
+
+    /// Counts a judgement of pod security.
+    pub(crate) fn judged(&self, judged: &Judged<'_>) {
+        let policy_version = match judged.of.version {
+            // Anybody may write any number into a label.
+            Version::Minor(minor) if minor > MINOR => "future".to_owned(),
+            version => version.to_string(),
+        };
+        let evaluation = Evaluation {
+            decision: if judged.denied { "deny" } else { "allow" },
+            mode: judged.mode,
+            policy_level: judged.of.level.as_str(),
+            policy_version,
+            request_operation: if judged.is_new { "create" } else { "update" },
+            resource: if judged.is_pod { "pod" } else { "controller" },
+            subresource: judged.part.to_owned(),
+        };
+        self.evaluations.get_or_create(&evaluation).inc();
+    }
+
+    /// Counts a watch.
+    pub(crate) fn watching(&self) -> Watching {
+        self.watches.inc();
+        Watching(Arc::new(self.watches.clone()))
+    }
+
+    /// All metrics as text; `reads` and `writes` are in flight now.
+    #[must_use]
+    pub fn text(&self, reads: usize, writes: usize) -> String {
+        for (request_kind, count) in [("readOnly", reads), ("mutating", writes)] {
+            let count = i64::try_from(count).unwrap_or(i64::MAX);
+            self.in_flight.get_or_create(&Lane { request_kind }).set(count);
+        }
+        let mut text = String::new();
+        encode(&mut text, &self.registry.lock()).expect("writing into memory does not fail");
+        text
+    }
+}
+
+impl Drop for Watching {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}

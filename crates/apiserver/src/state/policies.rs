@@ -1,0 +1,186 @@
+//! The policies that are bound to something, read once for each version of them and their bindings. Main type: [`Registry`].
+
+use std::sync::Arc;
+
+use api::{
+    kinds::{
+        Kind,
+        admission_policy::{
+            MUTATING_ADMISSION_POLICY, MUTATING_ADMISSION_POLICY_BINDING, VALIDATING_ADMISSION_POLICY,
+            VALIDATING_ADMISSION_POLICY_BINDING,
+        },
+        read::{items, text},
+    },
+    meta,
+};
+use parking_lot::Mutex;
+use rules::Rule;
+use serde_json::Value;
+use store::{Revision, View};
+
+use crate::{admission::matching::Matching, object};
+
+/// A policy and where it holds.
+#[derive(Debug)]
+pub(crate) struct Policy {
+    pub(crate) name: String,
+    pub(crate) mutates: bool,
+    /// It is asked again where others changed the object after it.
+    pub(crate) reinvoked: bool,
+    /// What cannot be evaluated counts as consent.
+    pub(crate) may_fail: bool,
+    /// Version and kind of its parameters.
+    pub(crate) parameters: Option<(String, String)>,
+    pub(crate) matching: Matching,
+    pub(crate) conditions: Vec<Rule>,
+    pub(crate) variables: Vec<(String, Rule)>,
+    pub(crate) validations: Vec<Validation>,
+    /// What is noted of a request: a key, and what makes its value.
+    pub(crate) notes: Vec<(String, Rule)>,
+    pub(crate) mutations: Vec<(How, Rule)>,
+    pub(crate) bindings: Vec<Binding>,
+}
+
+/// Where a policy holds, and what that means.
+#[derive(Debug)]
+pub(crate) struct Binding {
+    pub(crate) name: String,
+    /// `paramRef`.
+    pub(crate) parameters: Option<Value>,
+    pub(crate) matching: Option<Matching>,
+    pub(crate) denies: bool,
+    pub(crate) warns: bool,
+    pub(crate) audits: bool,
+}
+
+/// One rule that must hold.
+#[derive(Debug)]
+pub(crate) struct Validation {
+    pub(crate) rule: Rule,
+    pub(crate) text: String,
+    pub(crate) message: String,
+    pub(crate) composed: Option<Rule>,
+    pub(crate) reason: &'static str,
+}
+
+/// What becomes of what a rule returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum How {
+    /// It is a list of operations.
+    Patch,
+    /// It is a part of the object.
+    Merge,
+}
+
+/// What was read of the newest state seen.
+#[derive(Debug, Default)]
+pub struct Registry(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    read: Vec<(store::Key, Revision)>,
+    policies: Arc<[Policy]>,
+}
+
+/// Each sort of policy, and its bindings.
+const KINDS: [(&Kind, &Kind); 2] = [
+    (&MUTATING_ADMISSION_POLICY, &MUTATING_ADMISSION_POLICY_BINDING),
+    (&VALIDATING_ADMISSION_POLICY, &VALIDATING_ADMISSION_POLICY_BINDING),
+];
+
+impl Registry {
+    /// All policies of a state that have a binding, by name.
+    pub(crate) fn of(&self, view: &View) -> Arc<[Policy]> {
+        let prefixes = KINDS.map(|(policy, binding)| [policy, binding].map(|kind| object::prefix(kind, "")));
+        let records = || prefixes.iter().flatten().flat_map(|prefix| view.range(prefix, None));
+        let mut known = self.0.lock();
+        let same = records().count() == known.read.len()
+            && records().zip(&known.read).all(|(record, (key, at))| record.key == *key && record.modified == *at);
+        if !same {
+            let all = |prefix: &str| view.range(prefix, None).map(|record| object::decode(record)).collect::<Vec<_>>();
+            let policies = prefixes.iter().flat_map(|[policies, bindings]| {
+                let bindings = all(bindings);
+                all(policies).iter().filter_map(|policy| Policy::read(policy, &bindings)).collect::<Vec<_>>()
+            });
+            *known = Known {
+                policies: policies.collect(),
+                read: records().map(|record| (record.key.clone(), record.modified)).collect(),
+            };
+        }
+        known.policies.clone()
+    }
+}
+
+/// The expression in a field, if that is set.
+fn rule(of: &Value, field: &str) -> Option<Rule> {
+    of.get(field)?.as_str().map(Rule::stored)
+}
+
+impl Policy {
+    fn read(policy: &Value, bindings: &[Value]) -> Option<Self> {
+        let own = bindings.iter().filter(|binding| text(binding, "/spec/policyName") == meta::name(policy));
+        let bindings: Vec<Binding> = own.map(Binding::read).collect();
+        if bindings.is_empty() {
+            return None;
+        }
+        let kind = policy.pointer("/spec/paramKind").filter(|kind| kind.is_object());
+        let named = |one: &Value| Some((text(one, "/name").to_owned(), rule(one, "expression")?));
+        Some(Self {
+            name: meta::name(policy).to_owned(),
+            mutates: meta::kind(policy) == MUTATING_ADMISSION_POLICY.kind,
+            reinvoked: text(policy, "/spec/reinvocationPolicy") == "IfNeeded",
+            may_fail: text(policy, "/spec/failurePolicy") == "Ignore",
+            parameters: kind.map(|kind| (text(kind, "/apiVersion").to_owned(), text(kind, "/kind").to_owned())),
+            matching: Matching::read(&policy["spec"]["matchConstraints"]),
+            conditions: items(policy, "/spec/matchConditions")
+                .iter()
+                .filter_map(|one| rule(one, "expression"))
+                .collect(),
+            variables: items(policy, "/spec/variables").iter().filter_map(named).collect(),
+            validations: items(policy, "/spec/validations").iter().filter_map(Validation::read).collect(),
+            notes: items(policy, "/spec/auditAnnotations")
+                .iter()
+                .filter_map(|one| Some((text(one, "/key").to_owned(), rule(one, "valueExpression")?)))
+                .collect(),
+            mutations: items(policy, "/spec/mutations").iter().filter_map(mutation).collect(),
+            bindings,
+        })
+    }
+}
+
+fn mutation(one: &Value) -> Option<(How, Rule)> {
+    match text(one, "/patchType") {
+        "JSONPatch" => Some((How::Patch, rule(one.get("jsonPatch")?, "expression")?)),
+        _ => Some((How::Merge, rule(one.get("applyConfiguration")?, "expression")?)),
+    }
+}
+
+impl Binding {
+    fn read(binding: &Value) -> Self {
+        let actions = items(binding, "/spec/validationActions");
+        let does = |action: &str| actions.iter().any(|one| one == action);
+        let given = |field: &str| binding["spec"].get(field).filter(|value| value.is_object());
+        Self {
+            name: meta::name(binding).to_owned(),
+            parameters: given("paramRef").cloned(),
+            matching: given("matchResources").map(Matching::read),
+            denies: does("Deny"),
+            warns: does("Warn"),
+            audits: does("Audit"),
+        }
+    }
+}
+
+impl Validation {
+    fn read(one: &Value) -> Option<Self> {
+        const REASONS: [&str; 4] = ["Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized"];
+        let said = text(one, "/reason");
+        Some(Self {
+            rule: rule(one, "expression")?,
+            text: text(one, "/expression").trim().to_owned(),
+            message: text(one, "/message").trim().to_owned(),
+            composed: rule(one, "messageExpression"),
+            reason: REASONS.into_iter().find(|reason| *reason == said).unwrap_or("Invalid"),
+        })
+    }
+}

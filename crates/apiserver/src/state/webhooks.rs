@@ -1,0 +1,118 @@
+//! The webhooks that are configured, read once for each version of their configuration. Main type: [`Registry`].
+
+use std::sync::Arc;
+
+use api::{
+    kinds::{
+        Kind,
+        read::{items, text},
+        webhook_configuration::{MUTATING, VALIDATING},
+    },
+    meta,
+};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use parking_lot::Mutex;
+use rules::{Datum, Rule};
+use serde_json::Value;
+use store::{Revision, View};
+
+use crate::{
+    admission::matching::{Asked, Matching, conditions_hold},
+    object,
+    status::ApiError,
+};
+
+/// Who is asked, about what, and how.
+#[derive(Debug)]
+pub(crate) struct Webhook {
+    pub(crate) name: String,
+    pub(crate) mutates: bool,
+    /// It is asked again where others changed the object after it.
+    pub(crate) reinvoked: bool,
+    /// Its silence counts as consent.
+    pub(crate) may_fail: bool,
+    pub(crate) may_be_dry: bool,
+    /// Version of the question.
+    pub(crate) review: &'static str,
+    pub(crate) seconds: u64,
+    /// `clientConfig`.
+    pub(crate) client: Value,
+    /// Who signs its certificate, in PEM; empty: whoever this machine trusts.
+    pub(crate) authority: Vec<u8>,
+    pub(crate) matching: Matching,
+    conditions: Vec<Rule>,
+}
+
+/// What was read of the newest state seen.
+#[derive(Debug, Default)]
+pub struct Registry(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    read: Vec<(store::Key, Revision)>,
+    webhooks: Arc<[Webhook]>,
+}
+
+impl Registry {
+    /// All webhooks of a state, in the order in which they are asked: by the names of their configurations.
+    pub(crate) fn of(&self, view: &View) -> Arc<[Webhook]> {
+        let kinds: [&'static Kind; 2] = [&MUTATING, &VALIDATING];
+        let prefixes = kinds.map(|kind| object::prefix(kind, ""));
+        let records = || prefixes.iter().flat_map(|prefix| view.range(prefix, None));
+        let mut known = self.0.lock();
+        let same = records().count() == known.read.len()
+            && records().zip(&known.read).all(|(record, (key, at))| record.key == *key && record.modified == *at);
+        if !same {
+            let configured = records().flat_map(|record| {
+                let object = object::decode(record);
+                let mutates = meta::kind(&object) == MUTATING.kind;
+                items(&object, "/webhooks").iter().map(|webhook| Webhook::read(webhook, mutates)).collect::<Vec<_>>()
+            });
+            *known = Known {
+                webhooks: configured.collect(),
+                read: records().map(|record| (record.key.clone(), record.modified)).collect(),
+            };
+        }
+        known.webhooks.clone()
+    }
+}
+
+impl Webhook {
+    fn read(webhook: &Value, mutates: bool) -> Self {
+        let versions = items(webhook, "/admissionReviewVersions");
+        let conditions = items(webhook, "/matchConditions").iter();
+        Self {
+            name: text(webhook, "/name").to_owned(),
+            mutates,
+            reinvoked: text(webhook, "/reinvocationPolicy") == "IfNeeded",
+            may_fail: text(webhook, "/failurePolicy") == "Ignore",
+            may_be_dry: ["None", "NoneOnDryRun"].contains(&text(webhook, "/sideEffects")),
+            review: if versions.iter().any(|version| version == "v1") { "v1" } else { "v1beta1" },
+            seconds: webhook.get("timeoutSeconds").and_then(Value::as_u64).unwrap_or(10),
+            client: webhook["clientConfig"].clone(),
+            authority: STANDARD.decode(text(webhook, "/clientConfig/caBundle")).unwrap_or_default(),
+            matching: Matching::read(webhook),
+            conditions: conditions.map(|one| Rule::stored(text(one, "/expression"))).collect(),
+        }
+    }
+
+    /// Whether its conditions hold.
+    pub(crate) fn wants(&self, asked: &Asked<'_>) -> Result<bool, ApiError> {
+        if self.conditions.is_empty() {
+            return Ok(true);
+        }
+        let (new, old) = (Datum::json(asked.change.new), Datum::json(asked.change.old));
+        let request = Datum::json(&asked.info());
+        let authorizer = asked.authorizer();
+        let variables = [("object", &new), ("oldObject", &old), ("request", &request), ("authorizer", &authorizer)];
+        match conditions_hold(&self.conditions, &variables) {
+            Err(_) if self.may_fail => Ok(false),
+            holds => holds.map_err(|why| self.failed(&format!("a match condition cannot be evaluated: {why}"))),
+        }
+    }
+
+    /// 500: it had to be asked, and could not.
+    pub(crate) fn failed(&self, why: &str) -> ApiError {
+        ApiError::internal(format!("failed calling webhook {:?}: {why}", self.name))
+    }
+}

@@ -1,0 +1,121 @@
+//! `pods/exec` and `pods/attach`: a command's streams, over WebSocket (`channels`) or SPDY (`streams`), in all the protocols that
+//! there have been. Main item: [`answer`].
+//! Spec: <https://github.com/kubernetes/enhancements/tree/master/keps/sig-api-machinery/4006-transition-spdy-to-websockets>.
+
+mod channels;
+mod streams;
+
+use std::{io, sync::Arc};
+
+use http::Response;
+use hyper_util::rt::TokioIo;
+use tokio::sync::mpsc;
+use tracing::debug;
+
+use super::{
+    Asked, Command, Kubelets, Place, container,
+    direct::Client,
+    session::{self, QUEUE},
+    upgrade::{self, Way},
+};
+use crate::{
+    authorizer,
+    handler::Head,
+    http::{body::ReplyBody, query::Query},
+    request::route::Verb,
+    state::ServerState,
+    status::ApiError,
+};
+
+/// Runs or attaches.
+pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
+    may_connect(shared, &asked).await?;
+    let runs = asked.target.sub.is_some_and(|sub| sub.name == "exec");
+    let command = command(&asked.head.query, runs)?;
+    let pod = container::pod(shared, &asked.target).await?;
+    let place = container::find(&pod, asked.head.query.get("container"))?;
+    has_node(&place)?;
+    let (way, response) = agree(asked.head)?;
+    let kept = Arc::clone(&shared.streams.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
+    let kubelets = shared.streams.kubelets()?;
+    let upgrade = asked.upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
+    carry(Client { way, upgrade, kept, until: Box::pin(asked.lease.ended()) }, kubelets, place, (runs, command));
+    Ok(response)
+}
+
+/// Agrees with a client that wants a command's streams.
+pub(super) fn agree(head: &Head) -> Result<(Way, Response<ReplyBody>), ApiError> {
+    upgrade::agree(head, channels::PROTOCOLS, streams::PROTOCOLS)
+}
+
+/// Runs a command, or attaches to one that runs, for as long as its client wants.
+pub(super) fn carry(client: Client, kubelets: Arc<dyn Kubelets>, place: Place, (runs, command): (bool, Command)) {
+    let Client { way, upgrade, kept, until } = client;
+    tokio::spawn(async move {
+        let _kept = kept;
+        let served = async {
+            let io = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
+            let started = command.clone();
+            let start = async move {
+                match runs {
+                    true => kubelets.exec(&place, &started).await,
+                    false => kubelets.attach(&place, &started).await,
+                }
+            };
+            let ((input, from), (to, output)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+            let running = session::run(command.clone(), start, from, to);
+            let spoken = async {
+                match way {
+                    Way::WebSocket(protocol) => channels::serve(io, protocol, &command, input, output).await,
+                    Way::Spdy(protocol) => streams::serve(io, protocol, &command, input, output).await,
+                }
+            };
+            tokio::join!(running, spoken).1
+        };
+        tokio::select! {
+            ended = served => drop(ended.inspect_err(|error| debug!(%error, "stream broke"))),
+            () = until => {}
+        }
+    });
+}
+
+/// A client that connects must be allowed to create, whatever its method.
+pub(super) async fn may_connect(shared: &ServerState, asked: &Asked<'_>) -> Result<(), ApiError> {
+    match asked.verb != Verb::Create {
+        true => authorizer::target(shared, &asked.user, Verb::Create, &asked.target, &asked.head.query).await,
+        false => Ok(()),
+    }
+}
+
+/// A pod that waits for a node has nothing to connect to.
+pub(super) fn has_node(place: &super::Place) -> Result<(), ApiError> {
+    match place.node.is_empty() {
+        true => Err(ApiError::bad_request(format!("pod {} does not have a host assigned", place.pod))),
+        false => Ok(()),
+    }
+}
+
+fn command(query: &Query, runs: bool) -> Result<Command, ApiError> {
+    let tty = query.flag("tty");
+    let command = Command {
+        command: query.all("command").map(str::to_owned).collect(),
+        stdin: query.flag("stdin"),
+        stdout: query.flag("stdout"),
+        // A terminal has one output.
+        stderr: query.flag("stderr") && !tty,
+        tty,
+    };
+    check(&command, runs)?;
+    Ok(command)
+}
+
+/// Whether there is anything to carry, and to run.
+pub(super) fn check(command: &Command, runs: bool) -> Result<(), ApiError> {
+    if !command.stdin && !command.stdout && !command.stderr {
+        return Err(ApiError::bad_request("you must specify at least 1 of stdin, stdout, stderr"));
+    }
+    if runs && command.command.is_empty() {
+        return Err(ApiError::bad_request("you must specify at least one command for the container"));
+    }
+    Ok(())
+}

@@ -1,0 +1,189 @@
+//! A command's streams over a WebSocket: a message a stream's bytes, the first byte is the stream's number. Main item: [`serve`].
+
+use std::io;
+
+use bytes::Bytes;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::mpsc,
+    time::timeout,
+};
+
+use crate::streams::{
+    Command,
+    session::{ERROR, Ending, Incoming, Outgoing, QUEUE, RESIZE, STDERR, STDIN, STDOUT},
+    upgrade::UNNAMED,
+    websocket::{GOODBYE_TIMEOUT, Message, NORMAL, Reader, Writer, numbered},
+};
+
+/// Only the newest can end the input.
+const V5: &str = "v5.channel.k8s.io";
+const V4: &str = "v4.channel.k8s.io";
+const V4_TEXT: &str = "v4.base64.channel.k8s.io";
+const V1: &str = "channel.k8s.io";
+const V1_TEXT: &str = "base64.channel.k8s.io";
+
+/// All of them.
+pub(super) const PROTOCOLS: &[&str] = &[V5, V4, V4_TEXT, V1, V1_TEXT, UNNAMED];
+
+/// For clients that know text only: bytes are base64, numbers are digits.
+const IN_TEXT: [&str; 2] = [V4_TEXT, V1_TEXT];
+
+/// They tell the end by a Status.
+const WITH_STATUS: [&str; 3] = [V5, V4, V4_TEXT];
+
+/// The number that ends another stream, of version 5.
+const CLOSE: u8 = 255;
+
+/// Speaks with a client until the command ends or the client goes.
+pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
+    io: S,
+    protocol: &'static str,
+    command: &Command,
+    input: mpsc::Sender<Incoming>,
+    mut output: mpsc::Receiver<Outgoing>,
+) -> io::Result<()> {
+    let (reader, writer) = tokio::io::split(io);
+    let (mut reader, mut writer) = (Reader::new(reader), Writer(writer));
+    let is_text = IN_TEXT.contains(&protocol);
+    let ending = if WITH_STATUS.contains(&protocol) { Ending::Status } else { Ending::Sentence };
+    let (pongs, mut pinged) = mpsc::channel(QUEUE);
+    let reading = async {
+        while let Some(message) = reader.next().await? {
+            match message {
+                // One that is not taken is followed by another.
+                Message::Ping(payload) => drop(pongs.try_send(payload)),
+                Message::Data(data) => {
+                    if let Some(message) = incoming(&data, is_text) {
+                        // What comes after the command's end is read all the same: a client that is sending yet would be
+                        // cut off before it hears how the command ended.
+                        let _ = input.send(message).await;
+                    }
+                }
+            }
+        }
+        drop(input);
+        Ok::<_, io::Error>(reader)
+    };
+    let writing = async {
+        // Tells clients that wait for a word that they are connected.
+        writer.numbered(first(command), &[], is_text).await?;
+        loop {
+            tokio::select! {
+                Some(payload) = pinged.recv() => writer.pong(&payload).await?,
+                message = output.recv() => match message {
+                    Some(Outgoing::Data(number, data)) => writer.numbered(number, &data, is_text).await?,
+                    Some(Outgoing::Ended(status)) => {
+                        if let Some(told) = ending.write(&status) {
+                            writer.numbered(ERROR, &told, is_text).await?;
+                        }
+                        return writer.close(NORMAL).await;
+                    }
+                    None => return writer.close(NORMAL).await,
+                },
+            }
+        }
+    };
+    tokio::pin!(reading);
+    tokio::pin!(writing);
+    tokio::select! {
+        read = &mut reading => drop(read?),
+        written = &mut writing => {
+            written?;
+            // What we said would be lost if we left before the client: it says goodbye too.
+            let _ = timeout(GOODBYE_TIMEOUT, reading).await;
+        }
+    }
+    Ok(())
+}
+
+/// The first stream that the client reads.
+fn first(command: &Command) -> u8 {
+    match (command.stdout, command.stderr) {
+        (true, _) => STDOUT,
+        (_, true) => STDERR,
+        _ => ERROR,
+    }
+}
+
+fn incoming(data: &Bytes, is_text: bool) -> Option<Incoming> {
+    let (number, data) = numbered(data, is_text)?;
+    match number {
+        STDIN => Some(Incoming::Stdin(data)),
+        RESIZE => Incoming::resize(&data),
+        CLOSE if data.first() == Some(&STDIN) => Some(Incoming::StdinEnd),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use api::status::Status;
+
+    use super::*;
+
+    static COMMAND: Command = Command { command: Vec::new(), stdin: true, stdout: true, stderr: false, tty: false };
+
+    /// What a client gets of some output and the end.
+    async fn said(protocol: &'static str, status: Status) -> Vec<u8> {
+        let (server, mut client) = duplex(1 << 16);
+        let (input, _from) = mpsc::channel(QUEUE);
+        let (to, output) = mpsc::channel(QUEUE);
+        let speaking = async {
+            to.send(Outgoing::Data(STDOUT, Bytes::from_static(b"hi"))).await.expect("taken");
+            to.send(Outgoing::Ended(status.into())).await.expect("taken");
+            let mut said = Vec::new();
+            while !said.ends_with(&[0x88, 2, 3, 0xe8]) {
+                client.read_buf(&mut said).await.expect("more");
+            }
+            client.write_all(&[0x88, 0x80, 0, 0, 0, 0]).await.expect("taken");
+            said
+        };
+        let (served, said) = tokio::join!(serve(server, protocol, &COMMAND, input, output), speaking);
+        served.expect("ends well");
+        said
+    }
+
+    #[tokio::test]
+    async fn each_protocol_is_spoken_as_its_clients_know_it() {
+        let failed = || Status::failure(500, "InternalError", "no", None);
+        let (binary, text, end) = ([0x82, 1, 1, 0x82, 3, 1, b'h', b'i'], b"\x81\x011\x81\x051aGk=", [0x88, 2, 3, 0xe8]);
+        for old in ["", "channel.k8s.io"] {
+            assert_eq!(said(old, Status::success(None)).await, [&binary[..], &end].concat(), "{old}");
+            assert_eq!(said(old, failed()).await, [&binary[..], &[0x82, 3, 3, b'n', b'o'], &end].concat(), "{old}");
+        }
+        assert_eq!(said("base64.channel.k8s.io", failed()).await, [&text[..], b"\x81\x053bm8=", &end].concat());
+        for new in ["v4.channel.k8s.io", "v5.channel.k8s.io"] {
+            let said = said(new, Status::success(None)).await;
+            let told = &said[binary.len() + 3..said.len() - end.len()];
+            let told: Status = serde_json::from_slice(told).expect("a Status");
+            assert_eq!((told, said[binary.len() + 2]), (Status::success(None), ERROR), "{new}");
+        }
+        assert!(said("v4.base64.channel.k8s.io", failed()).await.starts_with(text));
+    }
+
+    #[tokio::test]
+    async fn a_client_that_is_sending_yet_hears_how_the_command_ended() {
+        let (server, mut client) = duplex(1 << 16);
+        let (input, from) = mpsc::channel(QUEUE);
+        let (to, output) = mpsc::channel(QUEUE);
+        drop(from); // the command has ended
+        let stdin = [0x82, 0x83, 0, 0, 0, 0, STDIN, b'a', b'b'];
+        let goodbye = [0x88, 0x80, 0, 0, 0, 0];
+        let speaking = async {
+            let mut connected = [0; 3];
+            client.read_exact(&mut connected).await.expect("the word that it is connected");
+            client.write_all(&stdin).await.expect("taken");
+            to.send(Outgoing::Ended(Status::failure(500, "", "no", None).into())).await.expect("taken");
+            let mut said = [0; 9];
+            client.read_exact(&mut said).await.expect("the end");
+            client.write_all(&goodbye).await.expect("taken");
+            said
+        };
+        let (served, said) = tokio::join!(serve(server, "channel.k8s.io", &COMMAND, input, output), speaking);
+        served.expect("ends well");
+        assert_eq!(said, [0x82, 3, ERROR, b'n', b'o', 0x88, 2, 3, 0xe8]);
+    }
+}

@@ -1,0 +1,188 @@
+//! A command's streams over SPDY: a stream each, whose headers tell which it is. Main item: [`serve`].
+
+use std::{io, time::Duration};
+
+use api::status::Status;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::mpsc,
+    time::timeout,
+};
+
+use crate::streams::{
+    Command,
+    session::{ERROR, Ending, Incoming, Outgoing, STDERR, STDOUT},
+    spdy,
+    upgrade::UNNAMED,
+    websocket::GOODBYE_TIMEOUT,
+};
+
+/// The last tells the end by a Status.
+const V4: &str = "v4.channel.k8s.io";
+const V3: &str = "v3.channel.k8s.io";
+const V2: &str = "v2.channel.k8s.io";
+const V1: &str = "channel.k8s.io";
+
+/// All of them.
+pub(super) const PROTOCOLS: &[&str] = &[V4, V3, V2, V1, UNNAMED];
+
+/// They have a stream for the terminal's sizes.
+const WITH_SIZES: [&str; 2] = [V4, V3];
+
+/// How long a client may take to open its streams.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Speaks with a client until the command ends or the client goes.
+pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
+    io: S,
+    protocol: &'static str,
+    command: &Command,
+    input: mpsc::Sender<Incoming>,
+    mut output: mpsc::Receiver<Outgoing>,
+) -> io::Result<()> {
+    let (mut streams, connection) = spdy::serve(io);
+    let ending = if protocol == V4 { Ending::Status } else { Ending::Sentence };
+    let speaking = async {
+        let (mut wanted, mut opened) = (wanted(protocol, command), Vec::new());
+        let _ = timeout(HANDSHAKE_TIMEOUT, accept(&mut streams, &mut wanted, &mut opened)).await;
+        if !wanted.is_empty() {
+            return give_up(&opened, &wanted, ending).await;
+        }
+        let (mut outputs, mut inputs) = (Vec::new(), Vec::new());
+        for (name, stream) in opened {
+            match name.as_str() {
+                "stdin" | "resize" => inputs.push((name == "stdin", stream)),
+                "stdout" => outputs.push((STDOUT, stream)),
+                "stderr" => outputs.push((STDERR, stream)),
+                _ => outputs.push((ERROR, stream)),
+            }
+        }
+        let reading = async {
+            let inputs = inputs.into_iter().map(|(is_stdin, stream)| read(is_stdin, stream, input.clone()));
+            futures::future::join_all(inputs).await;
+            // The end of the input is not that of the session.
+            std::future::pending::<()>().await;
+        };
+        let writing = async {
+            while let Some(message) = output.recv().await {
+                let (number, data, is_end) = match message {
+                    Outgoing::Data(number, data) => (number, Some(data), false),
+                    Outgoing::Ended(status) => (ERROR, ending.write(&status), true),
+                };
+                if let (Some((_, stream)), Some(data)) = (outputs.iter().find(|(of, _)| *of == number), data) {
+                    stream.output.data(data).await;
+                }
+                if is_end {
+                    for (_, stream) in &outputs {
+                        stream.output.finish().await;
+                    }
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            () = reading => {}
+            () = writing => {}
+        }
+    };
+    tokio::pin!(connection);
+    tokio::select! {
+        ended = &mut connection => return ended,
+        () = speaking => {}
+    }
+    // The client closes once it has read everything.
+    drop(input);
+    drop(streams);
+    timeout(GOODBYE_TIMEOUT, connection).await.unwrap_or(Ok(()))
+}
+
+/// The streams that a client has to open.
+fn wanted(protocol: &str, command: &Command) -> Vec<&'static str> {
+    let resized = command.tty && WITH_SIZES.contains(&protocol);
+    let all = [
+        ("error", true),
+        ("stdin", command.stdin),
+        ("stdout", command.stdout),
+        ("stderr", command.stderr),
+        ("resize", resized),
+    ];
+    all.into_iter().filter_map(|(name, is_wanted)| is_wanted.then_some(name)).collect()
+}
+
+/// Takes streams until none is wanted any more, or the client goes.
+async fn accept(
+    streams: &mut mpsc::Receiver<spdy::Stream>,
+    wanted: &mut Vec<&'static str>,
+    opened: &mut Vec<(String, spdy::Stream)>,
+) {
+    while !wanted.is_empty() {
+        let Some(stream) = streams.recv().await else { return };
+        let name = stream.header("streamtype").to_owned();
+        match tick_off(wanted, &name) {
+            true => opened.push((name, stream)),
+            false => stream.output.reset().await,
+        }
+    }
+}
+
+/// Whether a stream was wanted; then it is no longer. client-go is told of a terminal twice, for the URL and for the streams, and opens
+/// `resize` or `stderr` by the second. Programs in which the two differ work with a kubelet, which only counts streams.
+fn tick_off(wanted: &mut Vec<&'static str>, name: &str) -> bool {
+    let is_last = |name: &str| matches!(name, "stderr" | "resize");
+    let place = wanted.iter().position(|one| *one == name || is_last(one) && is_last(name));
+    place.map(|place| wanted.remove(place)).is_some()
+}
+
+/// Says which streams are missing: a client takes silence for success.
+async fn give_up(opened: &[(String, spdy::Stream)], missing: &[&str], ending: Ending) {
+    let why = format!("timed out waiting for client to create streams: {}", missing.join(", "));
+    let told = ending.write(&Status::failure(400, "BadRequest", why, None));
+    if let (Some((_, stream)), Some(told)) = (opened.iter().find(|(name, _)| name == "error"), told) {
+        stream.output.data(told).await;
+    }
+    for (_, stream) in opened {
+        stream.output.finish().await;
+    }
+}
+
+/// Passes on what a client writes; its end ends the input, not the session.
+async fn read(is_stdin: bool, mut stream: spdy::Stream, input: mpsc::Sender<Incoming>) {
+    while let Some(data) = stream.input.recv().await {
+        let message = match is_stdin {
+            true => Some(Incoming::Stdin(data)),
+            false => Incoming::resize(&data),
+        };
+        if let Some(message) = message
+            && input.send(message).await.is_err()
+        {
+            return;
+        }
+    }
+    if is_stdin {
+        // Nobody listens to the end of what has ended.
+        let _ = input.send(Incoming::StdinEnd).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_may_open_its_streams_as_if_it_had_asked_otherwise_for_a_terminal() {
+        let check = |tty: bool, opened: &[&str], missing: &[&str]| {
+            let mut wanted =
+                wanted(V4, &Command { command: Vec::new(), stdin: false, stdout: true, stderr: !tty, tty });
+            for name in opened {
+                tick_off(&mut wanted, name);
+            }
+            assert_eq!(wanted, missing, "{tty} {opened:?}");
+        };
+        for tty in [false, true] {
+            check(tty, &["error", "stdout", "stderr"], &[]);
+            check(tty, &["error", "stdout", "resize"], &[]);
+            check(tty, &["error", "error", "stdin", "stderr", "resize"], &["stdout"]);
+        }
+        check(true, &["error", "stdout"], &["resize"]);
+    }
+}

@@ -1,0 +1,162 @@
+//! Read, decide, propose; again where what was read has changed meanwhile.
+//!
+//! A decision is a pure function of a [`View`]. It is first made on what this node has; a decision that writes
+//! nothing (an error, a no-op) is trusted only from a linearizable view, a write is guarded by what it read.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use serde_json::Value;
+use store::{Command, Freshness, Guard, Op, Outcome, Refusal, RequestId, Revision, View};
+
+use crate::{
+    admission::{matching::Change, webhooks::Attention},
+    pipeline::Reply,
+    state::ServerState,
+    status::ApiError,
+};
+
+/// Times a decision is made before the client is told to try again. Only real contention on one object gets here.
+const MAX_TRIES: usize = 16;
+
+/// What is to be written, and what is said afterwards.
+pub struct Write {
+    /// What must still hold.
+    pub guards: Vec<Guard>,
+    /// What changes.
+    pub ops: Vec<Op>,
+    /// The answer, given the revision of the change.
+    pub reply: Box<dyn FnOnce(Revision, Vec<Op>) -> Reply + Send>,
+}
+
+/// A decision.
+pub enum Step {
+    /// There is nothing to write.
+    Done(Reply),
+    /// Write, then answer.
+    Write(Write),
+    /// An update that removes the last finalizer. The write deletes the object, but admission sees an update to this one.
+    Finalize(Write, Value),
+}
+
+/// How a write is made.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms {
+    /// Leave out the writing.
+    pub dry_run: bool,
+    /// Only in this leadership term.
+    pub term: Option<u64>,
+    /// When the request came.
+    pub now: Timestamp,
+}
+
+/// Runs a decision to its end that no webhook has a say in.
+///
+/// # Errors
+/// As [`attended`].
+pub async fn run(
+    shared: &Arc<ServerState>,
+    terms: Terms,
+    contended: impl Fn() -> ApiError + Send,
+    mut decide: impl FnMut(&View) -> Result<Step, ApiError> + Send,
+) -> Result<Reply, ApiError> {
+    attended(shared, terms, contended, None, |view, _| decide(view)).await
+}
+
+/// Runs a decision to its end. Webhooks are asked about what would be written; where one changes the object, the decision is made
+/// on that.
+///
+/// # Errors
+/// What the decision, a webhook or the store says; `contended` after too many changes by others.
+pub async fn attended(
+    shared: &Arc<ServerState>,
+    terms: Terms,
+    contended: impl Fn() -> ApiError + Send,
+    mut attention: Option<Attention<'_>>,
+    mut decide: impl FnMut(&View, Option<&Value>) -> Result<Step, ApiError> + Send,
+) -> Result<Reply, ApiError> {
+    let (mut freshness, mut changed) = (Freshness::Any, None);
+    for _ in 0..MAX_TRIES {
+        let view = shared.storage.read(freshness).await?;
+        let decided = decide(&view, changed.as_ref());
+        if let Some(attention) = attention.as_ref().filter(|attention| attention.lacks()) {
+            Box::pin(attention.convert(shared)).await?;
+            continue;
+        }
+        let (write, finalized) = match decided {
+            Ok(Step::Write(write)) => (write, None),
+            Ok(Step::Finalize(write, object)) => (write, Some(object)),
+            settled if freshness == Freshness::Linearizable => return done(settled),
+            settled => {
+                freshness = Freshness::Linearizable;
+                if shared.storage.read(freshness).await?.revision() == view.revision() {
+                    return done(settled);
+                }
+                continue;
+            }
+        };
+        if let Some(attention) = attention.as_mut().filter(|attention| attention.is_due(shared, &view)) {
+            let seen = attention.change(&view, &write.ops);
+            if attention.lacks() {
+                Box::pin(attention.convert(shared)).await?;
+                continue;
+            }
+            let (new, old) = seen?;
+            let new = finalized.unwrap_or(new);
+            let asked = Box::pin(attention.ask(shared, &view, Change { new: &new, old: &old })).await;
+            if attention.lacks() {
+                Box::pin(attention.convert(shared)).await?;
+                continue;
+            }
+            if let Some(other) = asked? {
+                changed = Some(other);
+                continue;
+            }
+        }
+        let told = attention.as_mut().map(|attention| std::mem::take(&mut attention.warnings)).unwrap_or_default();
+        if terms.dry_run {
+            let revision = standing(&write).unwrap_or_else(|| view.revision());
+            return Ok((write.reply)(revision, write.ops).warn(told));
+        }
+        if let Some(reply) = propose(shared, terms, write).await? {
+            return Ok(reply.warn(told));
+        }
+    }
+    Err(contended())
+}
+
+/// The revision of the object that is changed: a dry run leaves it.
+fn standing(write: &Write) -> Option<Revision> {
+    let (Op::Put { key, .. } | Op::Delete(key)) = write.ops.first()? else { return None };
+    write.guards.iter().find_map(|guard| match guard {
+        Guard::Unchanged(other, revision) if other == key => Some(*revision),
+        _ => None,
+    })
+}
+
+fn done(step: Result<Step, ApiError>) -> Result<Reply, ApiError> {
+    match step? {
+        Step::Done(reply) => Ok(reply),
+        Step::Write(_) | Step::Finalize(..) => Err(ApiError::internal("a write was taken for an answer")),
+    }
+}
+
+/// `None` where a guard did not hold.
+async fn propose(shared: &Arc<ServerState>, terms: Terms, mut write: Write) -> Result<Option<Reply>, ApiError> {
+    if let Some(term) = terms.term {
+        write.guards.push(Guard::Term(term));
+    }
+    let fenced = terms.term.map(|_| write.guards.len() - 1);
+    let command = Command { request: RequestId(rand::random()), guards: write.guards, ops: write.ops.clone() };
+    match shared.storage.propose(command).await? {
+        Outcome::Applied { revision } => Ok(Some((write.reply)(revision, write.ops))),
+        Outcome::Refused(Refusal::Guard(i)) if Some(i) == fenced => {
+            Err(ApiError::unavailable("the leadership in whose name this write came has ended"))
+        }
+        Outcome::Refused(Refusal::Guard(_) | Refusal::Claimed { .. }) => Ok(None),
+        Outcome::Refused(Refusal::Ceiling { name, value }) => {
+            let message = format!("exceeded quota: {name}, used: {value}");
+            Err(api::status::Status::failure(403, "Forbidden", message, None).into())
+        }
+    }
+}
