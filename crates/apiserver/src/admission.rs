@@ -5,38 +5,21 @@
 
 use api::{
     kinds::{
-        Kind,
-        certificate_signing_request::CERTIFICATE_SIGNING_REQUEST,
-        csi_driver::CSI_DRIVER,
-        ingress::INGRESS,
-        namespace::NAMESPACE,
-        node::NODE,
-        persistent_volume::PERSISTENT_VOLUME,
-        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
-        pod::{POD, claim_name},
-        priority_class::PRIORITY_CLASS,
-        read::{items, text},
-        volume_attributes_class::VOLUME_ATTRIBUTES_CLASS,
+        Kind, certificate_signing_request::CERTIFICATE_SIGNING_REQUEST, ingress::INGRESS, namespace::NAMESPACE,
+        node::NODE, persistent_volume::PERSISTENT_VOLUME, persistent_volume_claim::PERSISTENT_VOLUME_CLAIM, pod::POD,
+        priority_class::PRIORITY_CLASS, volume_attributes_class::VOLUME_ATTRIBUTES_CLASS,
     },
     meta,
-    status::{Cause, Details, Status},
-};
-use auth::{
-    Attributes,
-    node::{Operation, Write, audience, restrict},
 };
 use serde_json::Value;
-use store::{Freshness, Guard, View};
+use store::{Guard, View};
 
 use self::plugins::{
-    certificates, default_ingress_class, dra_admin_access, pod, pod_security, storage, taint_nodes_by_condition,
+    certificates, default_ingress_class, dra_admin_access, limit_ranger, namespace_lifecycle::IMMORTAL,
+    node_restriction::restricted, pod, pod_security, priority, rbac_escalation, service_account, storage,
+    taint_nodes_by_condition,
 };
-use crate::{
-    Config, authorizer, object,
-    pipeline::Request,
-    state::ServerState,
-    status::{ApiError, resource},
-};
+use crate::{Config, request::Request, state::ServerState, status::ApiError};
 
 pub(crate) mod matching;
 pub mod plugins;
@@ -60,46 +43,14 @@ pub fn completion(kind: &Kind) -> Option<Complete> {
     all.into_iter().find(|(known, _)| std::ptr::eq(*known, kind)).map(|(_, complete)| complete)
 }
 
-/// Namespaces that cannot be deleted.
-const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
-
-/// The namespace of a new object must be there and stay.
-///
-/// # Errors
-/// 404 where it is not there, 403 where it is being deleted.
-pub fn namespace_open(view: &View, kind: &Kind, namespace: &str, name: &str) -> Result<Vec<Guard>, ApiError> {
-    if !kind.namespaced {
-        return Ok(Vec::new());
-    }
-    let key = object::key(&NAMESPACE, "", namespace);
-    let record = view.get(&key).ok_or_else(|| ApiError::not_found(&NAMESPACE, namespace))?;
-    let phase = record.fields.iter().find(|(field, _)| &**field == "status.phase");
-    if phase.is_some_and(|(_, phase)| &**phase == "Terminating") {
-        return Err(terminating(kind, namespace, name));
-    }
-    Ok(vec![Guard::Unchanged(key, record.modified)])
-}
-
-fn terminating(kind: &Kind, namespace: &str, name: &str) -> ApiError {
-    let why = format!("unable to create new content in namespace {namespace} because it is being terminated");
-    let mut status = Status::forbidden(resource(kind), name, why);
-    let cause = Cause {
-        reason: "NamespaceTerminating".into(),
-        message: format!("namespace {namespace} is being terminated"),
-        field: "metadata.namespace".into(),
-    };
-    status.details = Some(Details { causes: vec![cause], ..status.details.unwrap_or_default() });
-    status.into()
-}
-
 /// May this be created?
 ///
 /// # Errors
 /// 403 where not.
 pub fn create(shared: &ServerState, view: &View, request: &Request, object: &Value) -> Result<Vec<Guard>, ApiError> {
-    authorizer::escalation(shared, request, object, None)?;
+    rbac_escalation::escalation(shared, request, object, None)?;
     if std::ptr::eq(request.target.kind, &PRIORITY_CLASS) {
-        pod::only_default(view, object)?;
+        priority::only_default(view, object)?;
     }
     if std::ptr::eq(request.target.kind, &CERTIFICATE_SIGNING_REQUEST) {
         certificates::create(request, object)?;
@@ -124,9 +75,9 @@ pub fn update(
     old: &Value,
     new: &Value,
 ) -> Result<Vec<Guard>, ApiError> {
-    authorizer::escalation(shared, request, new, Some(old))?;
+    rbac_escalation::escalation(shared, request, new, Some(old))?;
     if std::ptr::eq(request.target.kind, &PRIORITY_CLASS) {
-        pod::only_default(view, new)?;
+        priority::only_default(view, new)?;
     }
     if std::ptr::eq(request.target.kind, &CERTIFICATE_SIGNING_REQUEST) {
         certificates::update(shared, request, old, new)?;
@@ -135,10 +86,10 @@ pub fn update(
     if std::ptr::eq(request.target.kind, &POD)
         && request.target.sub.is_some_and(|sub| sub.name == "ephemeralcontainers")
     {
-        pod::extend(view, new)?;
+        service_account::extend(view, new)?;
     }
     if std::ptr::eq(request.target.kind, &POD) && request.target.sub.is_some_and(|sub| sub.name == "resize") {
-        guards.extend(pod::resize(view, new)?);
+        guards.extend(limit_ranger::resize(view, new)?);
     }
     pod_security::check(shared, view, request, new, Some(old))?;
     if std::ptr::eq(request.target.kind, &PERSISTENT_VOLUME_CLAIM) && request.target.sub.is_none() {
@@ -158,79 +109,4 @@ pub fn delete(shared: &ServerState, _view: &View, request: &Request, old: &Value
         return Err(ApiError::forbidden(kind, name, "this namespace may not be deleted"));
     }
     restricted(shared, request, None, Some(old))
-}
-
-/// What a kubelet may not touch although RBAC lets nodes do it.
-fn restricted(
-    shared: &ServerState,
-    request: &Request,
-    new: Option<&Value>,
-    old: Option<&Value>,
-) -> Result<Vec<Guard>, ApiError> {
-    let write = write(request, new, old);
-    let checked = shared.rules.with_nodes(|index| restrict(&request.user, &write, index));
-    // A create has its name in the object only.
-    let name = Some(write.name).filter(|name| !name.is_empty()).or(new.map(meta::name)).unwrap_or_default();
-    checked.map(|()| Vec::new()).map_err(|why| ApiError::forbidden(request.target.kind, name, why))
-}
-
-fn write<'a>(request: &'a Request, new: Option<&'a Value>, old: Option<&'a Value>) -> Write<'a> {
-    let target = &request.target;
-    let operation = match (new, old) {
-        (_, None) => Operation::Create,
-        (Some(_), Some(_)) => Operation::Update,
-        (None, Some(_)) => Operation::Delete,
-    };
-    Write {
-        operation,
-        group: target.kind.group,
-        resource: target.kind.plural,
-        subresource: target.sub.map_or("", |sub| sub.name),
-        namespace: &target.namespace,
-        name: &target.name,
-        new,
-        old,
-    }
-}
-
-/// The CSIDrivers of a pod's volumes.
-fn drivers_of(view: &View, pod: &Value) -> Vec<Value> {
-    let found =
-        |kind, namespace: &str, name: &str| Some(object::decode(view.get(&object::key(kind, namespace, name))?));
-    let driver = |volume: &Value| {
-        let own = text(volume, "/csi/driver");
-        if !own.is_empty() {
-            return Some(own.to_owned());
-        }
-        let claim = found(&PERSISTENT_VOLUME_CLAIM, meta::namespace(pod), &claim_name(pod, volume)?)?;
-        let bound = found(&PERSISTENT_VOLUME, "", text(&claim, "/spec/volumeName"))?;
-        Some(text(&bound, "/spec/csi/driver").to_owned())
-    };
-    let names = items(pod, "/spec/volumes").iter().filter_map(driver);
-    names.filter_map(|name: String| found(&CSI_DRIVER, "", &name)).collect()
-}
-
-/// The check of a token request, which no object is written for.
-///
-/// # Errors
-/// 403 where a kubelet asks for a token that none of its pods needs.
-pub(crate) async fn token(shared: &ServerState, request: &Request, asked: &Value) -> Result<(), ApiError> {
-    let (user, write) = (&request.user, write(request, Some(asked), None));
-    let told = authorizer::ask(shared, user, |rules| rules.with_nodes(|index| restrict(user, &write, index))).await;
-    let refused = |why: String| ApiError::forbidden(request.target.kind, &request.target.name, why);
-    told.map_err(|why| refused(why.0))?;
-    if user.node_name().is_none() {
-        return Ok(());
-    }
-    let view = shared.storage.read(Freshness::Linearizable).await?;
-    let key = object::key(&POD, &request.target.namespace, text(asked, "/spec/boundObjectRef/name"));
-    // That there is no such pod is told where the token is made.
-    let Some(record) = view.get(&key) else { return Ok(()) };
-    let pod = object::decode(record);
-    let unmounted = audience::unmounted(asked, &pod, &drivers_of(&view, &pod)).map_err(|why| refused(why.0))?;
-    let Some(audience) = unmounted else { return Ok(()) };
-    let (namespace, account) = (&request.target.namespace, &request.target.name);
-    let right = Attributes::resource(user, audience::REQUEST, "", audience, namespace, account);
-    let told = authorizer::ask(shared, user, |rules| rules.ask(&right).is_allowed().then_some(()).ok_or(())).await;
-    told.map_err(|()| refused(audience::refusal(&user.name, audience)))
 }

@@ -4,202 +4,27 @@
 //! grant, or of a pod bound to his node, may use it at once.
 //! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/authorization/>.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use api::{kinds::read::text, meta};
-use auth::{
-    Answer, Attributes, Authorizer, Chain,
-    decision::{AlwaysAllowed, Masters, Usage},
-    node::{NodeAuthorizer, NodeIndex, static_rules},
-    rbac::{RbacIndex, Rule},
-    user::ANONYMOUS,
-};
-use futures::{FutureExt, StreamExt, stream};
-use parking_lot::RwLock;
-use serde_json::Value;
-use store::{Event, Freshness, ReadError, Scope, View};
-use tokio::{
-    sync::watch,
-    time::{Instant, timeout},
-};
-use tracing::warn;
+use auth::{Attributes, user::ANONYMOUS};
+use store::{Freshness, ReadError};
+use tokio::time::timeout;
 
 use crate::{
     http::query::Query,
-    object,
-    pipeline::{Request, User},
-    request::route::{Target, Verb},
-    state::ServerState,
+    request::{
+        Request, User,
+        route::{Target, Verb},
+    },
+    state::{
+        ServerState,
+        rbac::{Rules, granted},
+    },
     status::ApiError,
 };
 
-/// Prefix of all RBAC objects.
-const PREFIX: &str = "rbac.authorization.k8s.io/";
-
-/// Prefix of all pods, which say what a node needs.
-const PODS: &str = "core/pods/";
-
-/// Prefix of all PersistentVolumes, which say whose claim they are for.
-const VOLUMES: &str = "core/persistentvolumes/";
-
-/// Prefix of the keys of VolumeAttachments.
-const ATTACHMENTS: &str = "storage.k8s.io/volumeattachments/";
-
-/// Pause before the index is built anew after the store's watch ended.
-const RESTART: Duration = Duration::from_millis(200);
-
 /// Longest that a refusal waits for the newest state.
 const SECOND_CHANCE: Duration = Duration::from_secs(1);
-
-/// Who may do what, as of a moment ago.
-#[derive(Debug)]
-pub struct Rules {
-    index: RwLock<RbacIndex>,
-    nodes: RwLock<NodeIndex>,
-    node_rules: Vec<Rule>,
-    built: watch::Sender<bool>,
-    /// How often it was asked that the index hold all that this node's store holds, and up to which of these it does.
-    wanted: watch::Sender<u64>,
-    reached: watch::Sender<u64>,
-}
-
-impl Default for Rules {
-    fn default() -> Self {
-        Self {
-            index: RwLock::default(),
-            nodes: RwLock::default(),
-            node_rules: static_rules(),
-            built: watch::Sender::new(false),
-            wanted: watch::Sender::new(0),
-            reached: watch::Sender::new(0),
-        }
-    }
-}
-
-impl Rules {
-    /// Resolves once the index holds what the store held.
-    pub async fn built(&self) {
-        let mut built = self.built.subscribe();
-        _ = built.wait_for(|built| *built).await;
-    }
-
-    /// Is the index there yet?
-    #[must_use]
-    pub fn is_built(&self) -> bool {
-        *self.built.borrow()
-    }
-
-    /// Asks all authorizers in turn.
-    #[must_use]
-    pub fn ask(&self, request: &Attributes<'_>) -> Answer {
-        self.with(|_, all| all.authorize(request))
-    }
-
-    /// May this user do this to that?
-    ///
-    /// # Errors
-    /// 403 where not.
-    pub(crate) fn may(&self, user: &User, verb: Verb, target: &Target, query: &Query) -> Result<(), ApiError> {
-        let asked = attributes(user, Some(verb), target, query);
-        let told = granted(self.ask(&asked));
-        told.map_err(|answer| ApiError::forbidden(target.kind, &target.name, answer.message(&asked)))
-    }
-
-    /// Runs with the index, and with all authorizers.
-    pub fn with<T>(&self, run: impl FnOnce(&RbacIndex, &dyn Authorizer) -> T) -> T {
-        let (index, nodes) = (self.index.read(), self.nodes.read());
-        let node = NodeAuthorizer { index: &nodes, rules: &self.node_rules };
-        run(&index, &Chain(&[&Masters, &AlwaysAllowed, &node, &Usage(&*index), &*index]))
-    }
-
-    /// Runs with what is known of which node uses what.
-    pub fn with_nodes<T>(&self, run: impl FnOnce(&NodeIndex) -> T) -> T {
-        run(&self.nodes.read())
-    }
-
-    /// Resolves once the index holds all that the store held at the call.
-    async fn caught_up(&self) {
-        let mut mine = 0;
-        self.wanted.send_modify(|wanted| {
-            *wanted += 1;
-            mine = *wanted;
-        });
-        _ = self.reached.subscribe().wait_for(|reached| *reached >= mine).await;
-    }
-
-    fn apply(&self, event: &Event) {
-        let object = object::decode(event.subject());
-        let (namespace, name) = (meta::namespace(&object), meta::name(&object));
-        let (key, is_there) = (&event.subject().key, event.new.is_some());
-        match (key.starts_with(PODS), key.starts_with(VOLUMES)) {
-            (true, _) if is_there => self.nodes.write().put(&object),
-            (true, _) => self.nodes.write().remove(namespace, name),
-            (_, true) if is_there => self.nodes.write().put_volume(&object),
-            (_, true) => self.nodes.write().remove_volume(name),
-            _ if key.starts_with(ATTACHMENTS) && is_there => self.nodes.write().put_attachment(&object),
-            _ if key.starts_with(ATTACHMENTS) => self.nodes.write().remove_attachment(name),
-            _ if is_there => _ = self.index.write().put(&object),
-            _ => self.index.write().remove(meta::kind(&object), namespace, name),
-        }
-    }
-}
-
-/// Keeps the index equal to the store until the server stops.
-pub(crate) async fn follow(shared: Arc<ServerState>) {
-    let mut told = false;
-    loop {
-        let started = Instant::now();
-        tokio::select! {
-            () = shared.closing.cancelled() => return,
-            ended = follow_once(&shared) => if let Err(error) = ended {
-                // Told once for each time that it was in order before.
-                told &= started.elapsed() < RESTART;
-                if !std::mem::replace(&mut told, true) {
-                    warn!(%error, "RBAC index is rebuilt");
-                }
-            },
-        }
-        tokio::time::sleep(RESTART).await;
-    }
-}
-
-async fn follow_once(shared: &ServerState) -> Result<(), ApiError> {
-    let rules = &shared.rules;
-    let mut wanted = rules.wanted.subscribe();
-    let view = shared.storage.read(Freshness::Any).await?;
-    let watch = |prefix: &str| shared.storage.watch(Scope { prefix: prefix.into(), index: None }, view.revision());
-    let mut events = stream::select_all([watch(PREFIX)?, watch(PODS)?, watch(VOLUMES)?, watch(ATTACHMENTS)?]);
-    let (index, nodes) = tokio::task::spawn_blocking(move || indexes(&view)).await.map_err(ApiError::internal)?;
-    *rules.index.write() = index;
-    *rules.nodes.write() = nodes;
-    rules.built.send_replace(true);
-    loop {
-        // Events are told before a state that holds them is: after those that wait, all that was there is known.
-        let asked = *wanted.borrow_and_update();
-        while let Some(batch) = events.next().now_or_never() {
-            let Some(batch) = batch else { return Ok(()) };
-            batch?.iter().for_each(|event| rules.apply(event));
-        }
-        rules.reached.send_if_modified(|reached| std::mem::replace(reached, asked) != asked);
-        tokio::select! {
-            batch = events.next() => match batch {
-                Some(batch) => batch?.iter().for_each(|event| rules.apply(event)),
-                None => return Ok(()),
-            },
-            _ = wanted.changed() => {}
-        }
-    }
-}
-
-/// Takes seconds in a large cluster.
-fn indexes(view: &View) -> (RbacIndex, NodeIndex) {
-    let (mut index, mut nodes) = (RbacIndex::new(), NodeIndex::new());
-    view.range(PREFIX, None).for_each(|record| _ = index.put(&object::decode(record)));
-    view.range(PODS, None).for_each(|record| nodes.put(&object::decode(record)));
-    view.range(VOLUMES, None).for_each(|record| nodes.put_volume(&object::decode(record)));
-    view.range(ATTACHMENTS, None).for_each(|record| nodes.put_attachment(&object::decode(record)));
-    (index, nodes)
-}
 
 /// Waits until the index holds all that is acknowledged. Tells whether it does: not for strangers, who have been told of
 /// nothing, nor without a quorum.
@@ -245,21 +70,6 @@ pub(crate) async fn target(
     ask(shared, user, |rules| rules.may(user, verb, target, query)).await
 }
 
-/// What a request on this asks for; a method that means nothing here has no verb.
-pub(crate) fn attributes<'a>(
-    user: &'a User,
-    verb: Option<Verb>,
-    target: &'a Target,
-    query: &'a Query,
-) -> Attributes<'a> {
-    let verb = verb.map_or("", Verb::as_str);
-    let (kind, selector) = (target.kind, |name| query.get(name).unwrap_or_default());
-    let asked = Attributes::resource(user, verb, kind.group, kind.plural, &target.namespace, &target.name);
-    let subresource = target.sub.map_or("", |sub| sub.name);
-    let asked = Attributes { version: kind.version, subresource, ..asked };
-    asked.selecting(selector("fieldSelector"), selector("labelSelector"))
-}
-
 /// May this user touch this path?
 ///
 /// # Errors
@@ -282,35 +92,5 @@ pub(crate) async fn request(shared: &ServerState, asked: &Attributes<'_>) -> Res
             api::status::Status::forbidden(of, asked.name, answer.message(asked)).into()
         }
         false => ApiError::forbidden_path(&asked.user.name, asked.verb, asked.path),
-    })
-}
-
-fn granted(answer: Answer) -> Result<(), Answer> {
-    if answer.is_allowed() { Ok(()) } else { Err(answer) }
-}
-
-/// Nobody grants what he does not hold: the check of a role or binding that is written.
-///
-/// # Errors
-/// 403, or 404 where a binding names a role that is not there.
-pub(crate) fn escalation(
-    shared: &ServerState,
-    request: &Request,
-    new: &Value,
-    old: Option<&Value>,
-) -> Result<(), ApiError> {
-    let kind = request.target.kind;
-    if kind.group != auth::rbac::GROUP {
-        return Ok(());
-    }
-    let checked = shared.rules.with(|index, all| match kind.kind {
-        "Role" | "ClusterRole" => auth::rbac::check_role(index, all, &request.user, new, old),
-        _ => auth::rbac::check_binding(index, all, &request.user, new, old),
-    });
-    checked.map_err(|error| match error {
-        auth::rbac::EscalationError::Forbidden(why) => ApiError::forbidden(kind, text(new, "/metadata/name"), why),
-        missing @ auth::rbac::EscalationError::NoRole { .. } => {
-            api::status::Status::failure(404, "NotFound", missing.to_string(), None).into()
-        }
     })
 }

@@ -9,17 +9,19 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use crate::{
-    admission::plugins::pod_security::Remarks,
     authorizer,
-    conversion::Conversions,
     http::query::{Query, decode},
     object,
-    pipeline::{self, Answer, BodyType, Items, Object, Request, User},
-    request::route::{self, Target, Verb},
+    request::{
+        Answer, BodyType, ChangeStream, Items, Object, Request, User,
+        conversions::Conversions,
+        remarks::Remarks,
+        route::{self, Target, Verb},
+    },
     resource_metrics,
     state::ServerState,
     status::ApiError,
-    verbs::watch::Feed,
+    verbs::pipeline,
 };
 
 /// Requests as one user. Cheap to clone.
@@ -32,7 +34,7 @@ pub struct Client {
 }
 
 /// How a patch is written.
-pub use crate::pipeline::BodyType as PatchType;
+pub use crate::request::BodyType as PatchType;
 
 impl Client {
     pub(crate) fn new(shared: Arc<ServerState>) -> Self {
@@ -126,7 +128,7 @@ impl Client {
         kind: &'static Kind,
         namespace: &str,
         parameters: &[(&str, &str)],
-    ) -> Result<Box<Feed>, ApiError> {
+    ) -> Result<Box<dyn ChangeStream>, ApiError> {
         match self
             .run(Verb::Watch, Target::new(kind, namespace, ""), owned(parameters), Bytes::new(), BodyType::Json)
             .await?

@@ -10,10 +10,9 @@ use flate2::{Compression, write::GzEncoder};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 
 use crate::{
-    discovery::{hash, tagged},
-    handler::{Head, plain},
     http::{accept, body::ReplyBody},
-    response::compress,
+    request::head::Head,
+    response::{compress, hash, plain, tagged},
 };
 
 /// What the page may do: run and show what is in this table, and speak with this server. No text becomes a part of it.

@@ -2,25 +2,21 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use bytes::Bytes;
-use http::{HeaderValue, Method, Response, StatusCode, header};
+use http::{Method, Response};
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use crate::{
-    handler::{Head, header_value, plain},
     http::{accept::Encoding, body::ReplyBody},
-    response::{indent, render},
+    request::head::Head,
+    response::{indent, plain, render},
     state::ServerState,
     status::ApiError,
+    version::GIT_VERSION,
 };
 
 mod convert;
 pub mod groups;
 pub mod openapi;
-
-/// The API level served, as `/version` tells it.
-pub const GIT_VERSION: &str = concat!("v1.36.0+mesh.", env!("CARGO_PKG_VERSION"));
 
 /// Paths told at `/`.
 const PATHS: [&str; 13] = [
@@ -84,27 +80,6 @@ fn value(head: &Head, document: &Value) -> Result<Response<ReplyBody>, ApiError>
 
 fn found(head: &Head, document: Option<Value>) -> Result<Response<ReplyBody>, ApiError> {
     value(head, &document.ok_or_else(ApiError::no_such_path)?)
-}
-
-/// A document with an `ETag`; 304 where the client has it.
-pub(crate) fn tagged(head: &Head, media: &'static str, body: Bytes, etag: &str) -> Response<ReplyBody> {
-    let quoted = format!("\"{etag}\"");
-    let known = head.text(header::IF_NONE_MATCH).is_some_and(|tags| tags.split(',').any(|t| t.trim() == quoted));
-    let mut response = match known {
-        true => plain(304, media, ReplyBody::Full(Bytes::new())),
-        false => plain(200, media, ReplyBody::Full(body)),
-    };
-    if known {
-        *response.status_mut() = StatusCode::NOT_MODIFIED;
-    }
-    response.headers_mut().insert(header::ETAG, header_value(&quoted));
-    response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept"));
-    response
-}
-
-/// Upper-case hexadecimal SHA-512 in upstream; any strong hash will do.
-pub(crate) fn hash(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
 fn version() -> Value {

@@ -14,15 +14,15 @@ use serde_json::Value;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use self::verifier::BundleVerifier;
+use self::{dial::service, verifier::BundleVerifier};
 use crate::{
-    credentials::secrets::FrontProxy,
-    server::certificates,
+    credentials::secrets::{FrontProxy, certificates},
+    node_client::kubelet::Duplex,
     state::ServerState,
-    streams::{Duplex, service},
 };
 
 pub(crate) mod backend;
+pub(crate) mod dial;
 mod verifier;
 
 /// Bytes of an answer: some objects' worth.

@@ -7,27 +7,21 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::kinds::flow_control::{self, DANGLING, FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION};
+use api::kinds::flow_control;
 use arc_swap::ArcSwap;
 use auth::Attributes;
-use futures::{StreamExt, stream};
-use serde_json::json;
-use store::{Freshness, Scope, View};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use self::{
     schema::Schema,
     seats::{Places, Turn},
 };
-use crate::{aggregation, object, state::ServerState, status::ApiError};
+use crate::status::ApiError;
 
 mod schema;
 mod seats;
 
 pub(crate) use seats::Place;
-
-/// Pause before the configuration is followed anew after the store's watch ended.
-const RESTART: Duration = Duration::from_millis(200);
 
 /// Part of a request's time that it may wait.
 const PATIENCE: u32 = 4;
@@ -48,7 +42,7 @@ impl Flow {
         flow
     }
 
-    fn set(&self, schemas: impl Iterator<Item = serde_json::Value>, levels: &[serde_json::Value]) {
+    pub(crate) fn set(&self, schemas: impl Iterator<Item = serde_json::Value>, levels: &[serde_json::Value]) {
         let mut schemas: Vec<Schema> = schemas.map(|schema| Schema::read(&schema)).collect();
         schemas.sort_by(|one, other| (one.precedence, &one.name).cmp(&(other.precedence, &other.name)));
         self.schemas.store(Arc::new(schemas));
@@ -85,57 +79,5 @@ impl Flow {
             Ok(Ok(place)) => Ok(place),
             _ => Err(ApiError::too_many_requests()),
         }
-    }
-}
-
-/// Keeps the configuration equal to the store's.
-pub(crate) async fn follow(shared: Arc<ServerState>) {
-    let scopes = [&FLOW_SCHEMA, &PRIORITY_LEVEL_CONFIGURATION]
-        .map(|kind| Scope { prefix: object::prefix(kind, ""), index: None });
-    loop {
-        if let Ok(view) = shared.storage.read(Freshness::Any).await {
-            refresh(&shared.flow, &view);
-            note(&shared, &view).await;
-            let news: Result<Vec<_>, _> =
-                scopes.iter().map(|scope| shared.storage.watch(scope.clone(), view.revision())).collect();
-            if let Ok(news) = news {
-                let mut news = stream::select_all(news);
-                while let Some(Ok(batch)) = news.next().await {
-                    let Some(first) = batch.first() else { continue };
-                    let Ok(view) = shared.storage.read(Freshness::AtLeast(first.revision)).await else { break };
-                    refresh(&shared.flow, &view);
-                    note(&shared, &view).await;
-                }
-            }
-        }
-        tokio::select! {
-            () = shared.closing.cancelled() => return,
-            () = sleep(RESTART) => {}
-        }
-    }
-}
-
-/// Writes down which schemas lead nowhere, where that is news.
-async fn note(shared: &Arc<ServerState>, view: &View) {
-    for mut schema in view.range(&object::prefix(&FLOW_SCHEMA, ""), None).map(|record| object::decode(record)) {
-        let level = flow_control::level(&schema).to_owned();
-        let is_there = view.get(&object::key(&PRIORITY_LEVEL_CONFIGURATION, "", &level)).is_some();
-        let (status, reason, how) = match is_there {
-            true => ("False", "Found", "and it exists"),
-            false => ("True", "NotFound", "but there is no such object"),
-        };
-        let message = format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {how}");
-        let told = json!({ "type": DANGLING, "status": status, "reason": reason, "message": message });
-        aggregation::tell(shared, &FLOW_SCHEMA, &mut schema, told).await;
-    }
-}
-
-fn refresh(flow: &Flow, view: &View) {
-    let all =
-        |kind| view.range(&object::prefix(kind, ""), None).map(|record| object::decode(record)).collect::<Vec<_>>();
-    let (schemas, levels) = (all(&FLOW_SCHEMA), all(&PRIORITY_LEVEL_CONFIGURATION));
-    // A cluster that is about to get its own goes by the usual ones.
-    if !schemas.is_empty() && !levels.is_empty() {
-        flow.set(schemas.into_iter(), &levels);
     }
 }

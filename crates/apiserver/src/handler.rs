@@ -1,27 +1,20 @@
 //! HTTP in front of the pipeline: who asks, for what, within which limits; and the answer's headers and bytes.
 
 use std::{
-    net::IpAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use auth::{
-    Attributes,
-    certificate::Certificate,
-    user::{ANONYMOUS, CertificateError},
-};
+use auth::{Attributes, certificate::Certificate, user::ANONYMOUS};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
+use http::{HeaderValue, Request, Response, header};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 use tracing::error;
 
 use crate::{
-    admission::plugins::pod_security::Remarks,
     aggregation::proxy,
     authorizer,
-    conversion::Conversions,
     credentials::client_certificates::Lease,
     dashboard, discovery,
     filters::authentication,
@@ -30,17 +23,19 @@ use crate::{
         accept::{self, Encoding},
         body::{self, ReplyBody},
         connection::{Handler, Peer},
-        query::{Query, decode},
+        query::Query,
     },
     monitoring,
-    pipeline::{self, Answer, Reply, User},
     request::{
-        content_type,
+        self, Answer, Reply, User, attributes, content_type,
+        conversions::Conversions,
+        head::{self, Head, Session},
+        remarks::Remarks,
         route::{self, Target, Verb},
     },
     resource_metrics,
     response::{
-        compress, indent,
+        compress, header_value, indent, plain, refusal,
         render::{Renderer, event::EventWriter},
     },
     state::{ServerState, catalog},
@@ -59,56 +54,6 @@ const DISMISS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Answers HTTP requests; cheap to clone.
 #[derive(Clone, Debug)]
 pub struct HttpHandler(pub Arc<ServerState>);
-
-/// What is remembered of a connection.
-#[derive(Debug, Default)]
-pub struct Session {
-    /// Its client certificate, or why that names nobody.
-    pub certificate: Option<Result<Certificate, CertificateError>>,
-    /// Where it comes from, if that is known.
-    pub client: Option<IpAddr>,
-}
-
-impl Session {
-    /// The certificate, if it names somebody.
-    fn certificate(&self) -> Option<&Certificate> {
-        self.certificate.as_ref().and_then(|read| read.as_ref().ok())
-    }
-}
-
-/// A request's head, taken apart once.
-pub(crate) struct Head {
-    pub(crate) method: Method,
-    /// As the client wrote it.
-    pub(crate) uri: Uri,
-    pub(crate) path: String,
-    pub(crate) segments: Vec<String>,
-    pub(crate) query: Query,
-    pub(crate) headers: HeaderMap,
-}
-
-impl Head {
-    pub(crate) fn of(parts: http::request::Parts) -> Self {
-        let path = parts.uri.path();
-        Self {
-            segments: route::segments(path),
-            path: decode(path, false),
-            query: Query::parse(parts.uri.query().unwrap_or_default()),
-            uri: parts.uri,
-            method: parts.method,
-            headers: parts.headers,
-        }
-    }
-
-    pub(crate) fn text(&self, name: impl header::AsHeaderName) -> Option<&str> {
-        self.headers.get(name).and_then(|value| value.to_str().ok())
-    }
-
-    /// How the client reads a Status, or a document that has no other views.
-    pub(crate) fn encoding(&self) -> Encoding {
-        accept::whole(self.text(header::ACCEPT))
-    }
-}
 
 impl Handler for HttpHandler {
     type Session = Session;
@@ -213,7 +158,7 @@ async fn answered(
         // Logs, commands, forwarded ports and proxied requests of pods: they last as long as the client wants.
         true => Box::pin(streams::answer(shared, Asked { user, verb, target, head, body, upgrade, lease })).await,
         false => {
-            let follows = verb == Verb::Watch && streams::is_websocket(head);
+            let follows = verb == Verb::Watch && head::is_websocket(head);
             let answer = object(shared, (user, lease), head, (target, verb), body).await?;
             if follows { streams::events::answer(shared, head, upgrade, answer) } else { Ok(answer) }
         }
@@ -240,12 +185,12 @@ async fn authorized(
         authorizer::path(shared, &user, &method, &head.path).await?;
         return Ok(user);
     };
-    let user = authentication::user(shared, session, head, &authorizer::attributes(&nobody, verb, target, &head.query))
+    let user = authentication::user(shared, session, head, &attributes::attributes(&nobody, verb, target, &head.query))
         .await?;
     let Some(verb) = verb.filter(|verb| target.serves(*verb)) else {
         // A 405 would tell an anonymous caller which resources exist.
         if user.name == ANONYMOUS {
-            authorizer::request(shared, &authorizer::attributes(&user, verb, target, &head.query)).await?;
+            authorizer::request(shared, &attributes::attributes(&user, verb, target, &head.query)).await?;
         }
         return Err(ApiError::method_not_allowed());
     };
@@ -277,7 +222,7 @@ async fn object(
     let user_agent = head.text(header::USER_AGENT).unwrap_or_default().to_owned();
     let query = head.query.clone();
     let (term, remarks, conversions) = (None, Remarks::default(), Conversions::of(target.kind));
-    let request = pipeline::Request {
+    let request = request::Request {
         user,
         verb,
         target,
@@ -307,7 +252,7 @@ async fn place(
     if verb == Verb::Watch {
         return Ok(None);
     }
-    let asked = authorizer::attributes(user, Some(verb), target, query);
+    let asked = attributes::attributes(user, Some(verb), target, query);
     shared.flow.place(&asked, verb.reads(), shared.config.request_timeout()).await.map(Some)
 }
 
@@ -339,28 +284,4 @@ fn warning_value(text: &str) -> HeaderValue {
     let escaped = printable.replace('\\', "\\\\").replace('"', "\\\"");
     HeaderValue::from_bytes(format!("299 - \"{escaped}\"").as_bytes())
         .unwrap_or_else(|_| HeaderValue::from_static("299 - \"?\""))
-}
-
-/// An answer with its usual headers.
-pub(crate) fn plain(code: u16, media: &'static str, body: ReplyBody) -> Response<ReplyBody> {
-    let mut response = Response::new(body);
-    *response.status_mut() = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
-    response
-}
-
-/// A Status.
-pub(crate) fn refusal(encoding: Encoding, error: &ApiError) -> Response<ReplyBody> {
-    let body = crate::response::render::encode(encoding, &error.to_json());
-    let mut response = plain(error.code(), encoding.media_type(), ReplyBody::Full(body));
-    if let Some(seconds) = error.retry_after {
-        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
-    }
-    response
-}
-
-pub(crate) fn header_value(text: &str) -> HeaderValue {
-    HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }

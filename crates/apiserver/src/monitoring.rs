@@ -17,120 +17,40 @@ mod samples;
 mod state_metrics;
 mod times;
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::sync::Arc;
 
-use async_trait::async_trait;
 use auth::Attributes;
-use bytes::Bytes;
-use futures::stream::BoxStream;
 use http::{Method, Response, header};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 use promql::Budget;
-use serde::{Deserialize, Serialize};
 
 use self::routes::Endpoint;
 use crate::{
     credentials::client_certificates::Lease,
     filters::authentication,
-    handler::{Head, Session, dismiss, plain},
+    handler::dismiss,
     http::{
         body::{self, ReplyBody},
         query::Query,
     },
-    pipeline::User,
-    response::compress,
+    request::{
+        User,
+        head::{Head, Session},
+    },
+    response::{compress, plain},
     state::{
         ServerState,
-        query_limits::{EVALUATION_TIMEOUT, Limits, Tenant},
+        query_limits::{EVALUATION_TIMEOUT, Tenant},
     },
     status::ApiError,
     streams::events::Socket,
 };
 
 pub use self::routes::paths;
+pub use crate::node_client::monitoring::{Node, Question, Records, RecordsError};
 
 /// Total length of the parameters of one request, from its URL and its form.
 const PARAMETER_BYTES_MAX: usize = 128 << 10;
-
-/// What a node is asked; variants are only added.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Question {
-    /// What its containers wrote. Each part of the answer is a [`::logs::Answer`].
-    Logs(::logs::Question),
-    /// What it and its pods used. Each part of the answer is a [`history::Block`].
-    Figures(history::Question),
-    /// Events that it keeps. Each part of the answer is a [`::logs::Answer`].
-    Events(::logs::Question),
-    /// How many lines its containers wrote. Each part of the answer is a [`::logs::count::Counts`].
-    Counts(::logs::count::Count),
-}
-
-/// A member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Node {
-    /// Its name.
-    pub name: String,
-    /// How long nothing was heard of it; `None` while it is heard.
-    pub silence: Option<Duration>,
-}
-
-/// Why a node gives nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum RecordsError {
-    /// It does not answer.
-    #[error("{0}")]
-    Unreachable(String),
-    /// The question is none: every node says so.
-    #[error("{0}")]
-    Invalid(String),
-    /// It could not do it.
-    #[error("{0}")]
-    Failed(String),
-}
-
-/// The nodes, as the API server reaches them.
-#[async_trait]
-pub trait Records: Send + Sync + 'static {
-    /// All members.
-    fn nodes(&self) -> Vec<Node>;
-
-    /// The parts of a node's answer. An error is the last of them.
-    async fn ask(
-        &self,
-        node: &str,
-        question: &Question,
-    ) -> Result<BoxStream<'static, Result<Bytes, RecordsError>>, RecordsError>;
-}
-
-/// The way to the nodes, once it is known.
-#[derive(Default)]
-pub struct Archive {
-    records: OnceLock<Arc<dyn Records>>,
-    rules: rules::Cache,
-    limits: Limits,
-}
-
-impl std::fmt::Debug for Archive {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Archive({})", self.records.get().is_some())
-    }
-}
-
-impl Archive {
-    /// From now on nodes are asked so; the first call counts.
-    pub(crate) fn recall(&self, records: Arc<dyn Records>) {
-        let _ = self.records.set(records);
-    }
-
-    fn records(&self) -> Result<Arc<dyn Records>, ApiError> {
-        let missing = || ApiError::unavailable("this API server reaches no nodes");
-        self.records.get().cloned().ok_or_else(missing)
-    }
-}
 
 /// An authorized request.
 struct Asked<'a> {
@@ -236,7 +156,8 @@ async fn parameters(shared: &ServerState, head: &Head, body: Incoming) -> Result
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::node_client::monitoring::Question;
+    use crate::node_client::monitoring::RecordsError;
 
     #[test]
     fn the_stored_sample_is_read_and_written() {

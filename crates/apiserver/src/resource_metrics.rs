@@ -18,19 +18,18 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use store::{Freshness, Record};
 
-use self::nodes::Told;
 use crate::{
-    aggregation::{Offer, proxy},
-    handler::{Head, Session, plain},
+    aggregation::proxy,
     http::{accept, body::ReplyBody, query::Query},
     object,
-    request::selectors::Selection,
-    response::{compress, indent, render},
-    state::ServerState,
+    request::{
+        head::{Head, Session},
+        selectors::Selection,
+    },
+    response::{compress, indent, plain, render},
+    state::{ServerState, catalog::Offer, resource_metrics::Told},
     status::ApiError,
 };
-
-pub(crate) use self::nodes::Asked;
 
 /// The group.
 pub(crate) const GROUP: &str = "metrics.k8s.io";

@@ -8,7 +8,6 @@ use std::{
 };
 
 use api::catalog::Catalog;
-use rustls::pki_types::CertificateDer;
 use serde_json::Value;
 use store::{Freshness, Storage};
 use tokio::{
@@ -18,30 +17,31 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    aggregation, authorizer,
     client::Client,
     config::{Config, ConfigError},
+    controllers::{api_services, flow_schemas},
     credentials::{
         client_certificates::Seen,
         secrets::{FrontProxy, Secrets},
         tokens::{Tokens, TokensError},
     },
-    flow_control,
     handler::HttpHandler,
     http::{
         connection::Timeouts,
         listener::{Acceptor, BoxStream, Stream},
         tls::{TlsError, server_config},
     },
-    monitoring::Records,
+    node_client::{kubelet::Kubelets, monitoring::Records},
+    resource_metrics,
     service_allocation::{PoolError, Pools},
     state::{
-        ServerState, catalog,
+        ServerState,
+        catalog::{self, Catalogs},
         health::{Health, Probe},
         metrics::Metrics,
+        rbac,
     },
     status::ApiError,
-    streams::Kubelets,
 };
 
 /// Between two looks for a quorum.
@@ -89,7 +89,9 @@ impl ApiServer {
         };
         let max_connections = config.max_connections;
         let pools = Pools::new(&config.service_ranges, &config.service_node_ports)?;
-        let shared = Arc::new(ServerState::new(storage, config, pools, tokens, secrets.serving_ca_pem.clone()));
+        let catalogs = Catalogs::new(resource_metrics::offer());
+        let shared =
+            Arc::new(ServerState::new(storage, config, pools, tokens, catalogs, secrets.serving_ca_pem.clone()));
         shared.trust.set(secrets);
         shared.front_proxy.store(secrets.front_proxy.clone().map(Arc::new));
         add_checks(&shared);
@@ -211,19 +213,12 @@ impl ApiServer {
 
 async fn follow(shared: Arc<ServerState>) {
     tokio::join!(
-        authorizer::follow(Arc::clone(&shared)),
+        rbac::follow(Arc::clone(&shared)),
         catalog::follow(Arc::clone(&shared)),
-        aggregation::follow(Arc::clone(&shared)),
-        flow_control::follow(Arc::clone(&shared)),
+        api_services::follow(Arc::clone(&shared)),
+        flow_schemas::follow(Arc::clone(&shared)),
         shared.begun.expire()
     );
-}
-
-/// Certificates in DER from PEM text; what is no certificate is skipped.
-#[must_use]
-pub fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
-    use rustls::pki_types::pem::PemObject;
-    CertificateDer::pem_slice_iter(pem.as_bytes()).filter_map(Result::ok).collect()
 }
 
 fn add_checks(shared: &Arc<ServerState>) {

@@ -1,11 +1,19 @@
 //! What all requests of one server share. Main type: [`ServerState`].
 
+pub mod api_services;
 pub mod catalog;
+pub(crate) mod documents;
 pub mod health;
+pub(crate) mod match_rules;
 pub mod metrics;
+pub mod monitoring;
 mod pagination;
 pub mod policies;
 pub(crate) mod query_limits;
+pub mod quota_locks;
+pub mod rbac;
+pub(crate) mod resource_metrics;
+pub mod streams;
 pub mod webhooks;
 
 use std::sync::Arc;
@@ -15,10 +23,11 @@ use auth::certificate::Certificate;
 use store::Storage;
 use tokio_util::sync::CancellationToken;
 
-use self::{catalog::Catalogs, health::Health, metrics::Metrics, pagination::Begun};
+use self::{
+    catalog::Catalogs, health::Health, metrics::Metrics, monitoring::Archive, pagination::Begun, rbac::Rules,
+    streams::Streams,
+};
 use crate::{
-    aggregation,
-    authorizer::Rules,
     config::Config,
     credentials::{
         client_certificates::{Lease, Trust},
@@ -26,11 +35,8 @@ use crate::{
         tokens::Tokens,
     },
     flow_control::Flow,
-    monitoring::Archive,
-    resource_metrics,
     response::cache::Cache,
     service_allocation::Pools,
-    streams::Streams,
 };
 
 /// State of one server.
@@ -55,7 +61,7 @@ pub struct ServerState {
     /// Who is asked about writes.
     pub webhooks: webhooks::Registry,
     /// API groups that other servers answer for.
-    pub(crate) aggregation: aggregation::Registry,
+    pub(crate) aggregation: api_services::Registry,
     /// What nodes and pods use.
     pub(crate) usage: resource_metrics::Asked,
     /// How those know this one.
@@ -75,7 +81,7 @@ pub struct ServerState {
     /// What Services are given.
     pub pools: Pools,
     /// Where writers that a quota counts wait for their turn.
-    pub lanes: crate::admission::plugins::resource_quota::QuotaLocks,
+    pub lanes: crate::state::quota_locks::QuotaLocks,
     /// Ends what lasts when the server stops.
     pub closing: CancellationToken,
     /// The CA clients pin, in PEM.
@@ -113,6 +119,7 @@ impl ServerState {
         config: Config,
         pools: Pools,
         tokens: Tokens,
+        catalogs: Catalogs,
         serving_ca_pem: String,
     ) -> Self {
         Self {
@@ -122,9 +129,9 @@ impl ServerState {
             rules: Arc::default(),
             tokens,
             trust: Trust::default(),
-            catalogs: Catalogs::default(),
+            catalogs,
             webhooks: webhooks::Registry::default(),
-            aggregation: aggregation::Registry::default(),
+            aggregation: api_services::Registry::default(),
             usage: resource_metrics::Asked::default(),
             front_proxy: ArcSwapOption::empty(),
             metrics: Metrics::default(),
@@ -134,7 +141,7 @@ impl ServerState {
             flow: Flow::new(config.max_reads_in_flight, config.max_writes_in_flight),
             policies: policies::Registry::default(),
             pools,
-            lanes: crate::admission::plugins::resource_quota::QuotaLocks::default(),
+            lanes: crate::state::quota_locks::QuotaLocks::default(),
             closing: CancellationToken::new(),
             config,
             serving_ca_pem,

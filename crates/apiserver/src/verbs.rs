@@ -5,8 +5,7 @@ use std::sync::Arc;
 use api::kinds::{component_status::COMPONENT_STATUS, pod::binding::BINDING};
 
 use crate::{
-    pipeline::{Reply, Request},
-    request::route::Verb,
+    request::{Reply, Request, route::Verb},
     state::ServerState,
     status::ApiError,
 };
@@ -24,9 +23,11 @@ mod lifecycle;
 pub(crate) mod list;
 pub mod managed_fields;
 mod patch;
+pub mod pipeline;
 pub mod resource_version;
 pub mod reviews;
 mod scale;
+pub(crate) mod token_last_used;
 pub mod token_request;
 pub(crate) mod update;
 mod upsert;

@@ -169,9 +169,9 @@ pub fn node_info(runtime: &str) -> Value {
         "kernelVersion": text("/proc/sys/kernel/osrelease"),
         "osImage": pretty.trim_matches('"'),
         "containerRuntimeVersion": runtime,
-        "kubeletVersion": apiserver::discovery::GIT_VERSION,
+        "kubeletVersion": apiserver::version::GIT_VERSION,
         // Deprecated, and still shown by clients.
-        "kubeProxyVersion": apiserver::discovery::GIT_VERSION,
+        "kubeProxyVersion": apiserver::version::GIT_VERSION,
         "operatingSystem": "linux",
         "architecture": architecture(),
     });

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver::verbs::watch::Change;
+use apiserver::request::Change;
 
 /// The pause for each watch that is paced at this voter. With three voters that is a millisecond for each node.
 const PAUSE_PER_WATCH: Duration = Duration::from_millis(3);

@@ -11,14 +11,18 @@ use api::{
         read::{items, text},
     },
     meta,
-    selector::Labels,
 };
 use auth::{Attributes, User};
 use rules::{Datum, Rule, Steps, authorizer::Question};
 use serde_json::{Value, json};
 use store::View;
 
-use crate::{object, pipeline::Request, state::ServerState, status::ApiError};
+use crate::{
+    object,
+    request::Request,
+    state::{ServerState, match_rules::Matching},
+    status::ApiError,
+};
 
 /// What is done, as rules name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,17 +56,6 @@ pub(crate) struct Asked<'a> {
     /// The version that its objects are told in.
     pub(crate) version: &'static Kind,
     pub(crate) shared: &'a ServerState,
-}
-
-/// See the file's head.
-#[derive(Debug)]
-pub(crate) struct Matching {
-    /// Whether only the versions that its rules name are meant.
-    exact: bool,
-    rules: Vec<Value>,
-    excluded: Vec<Value>,
-    namespaces: Labels,
-    objects: Labels,
 }
 
 impl Operation {
@@ -210,24 +203,6 @@ pub(crate) fn conditions_hold(conditions: &[Rule], variables: &[(&str, &Datum)])
 }
 
 impl Matching {
-    /// Reads `rules` (or `resourceRules` and `excludeResourceRules`), `namespaceSelector` and `objectSelector`.
-    pub(crate) fn read(of: &Value) -> Self {
-        let labels = |field: &str| {
-            let written = of.get(field).filter(|selector| selector.as_object().is_some_and(|all| !all.is_empty()));
-            written.map_or_else(Labels::default, |written| {
-                Labels::from_object(written).unwrap_or_else(|_| Labels::nothing())
-            })
-        };
-        let rules = [items(of, "/rules"), items(of, "/resourceRules")].concat();
-        Self {
-            exact: text(of, "/matchPolicy") == "Exact",
-            rules,
-            excluded: items(of, "/excludeResourceRules").to_vec(),
-            namespaces: labels("namespaceSelector"),
-            objects: labels("objectSelector"),
-        }
-    }
-
     /// Whether it is about this, and in which version it wants to see it; without any rule it is about everything that the selectors take.
     pub(crate) fn takes(&self, asked: &Asked<'_>, view: &View) -> Option<&'static Kind> {
         let version = self.version(asked)?;
@@ -264,7 +239,7 @@ impl Matching {
     }
 }
 
-fn labels(object: &Value) -> Vec<(&str, &str)> {
+pub(crate) fn labels(object: &Value) -> Vec<(&str, &str)> {
     meta::labels(object).collect()
 }
 

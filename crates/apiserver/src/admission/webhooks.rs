@@ -9,16 +9,17 @@ use api::{
     status::Status,
 };
 use futures::future::try_join_all;
+use rules::Datum;
 use serde_json::{Value, json};
 use store::{Freshness, Op, Revision, View};
 
 use super::{
-    matching::{Asked, Change, Operation},
+    matching::{Asked, Change, Operation, conditions_hold},
     policies,
 };
 use crate::{
     object,
-    pipeline::Request,
+    request::Request,
     state::{ServerState, webhooks::Webhook},
     status::ApiError,
 };
@@ -271,4 +272,21 @@ fn denied(webhook: &str, status: &Value) -> ApiError {
     let code = status.get("code").and_then(Value::as_u64).and_then(|code| u16::try_from(code).ok());
     let code = code.filter(|code| (400..600).contains(code)).unwrap_or(400);
     Status::failure(code, text("reason"), message, None).into()
+}
+
+impl Webhook {
+    /// Whether its conditions hold.
+    fn wants(&self, asked: &Asked<'_>) -> Result<bool, ApiError> {
+        if self.conditions.is_empty() {
+            return Ok(true);
+        }
+        let (new, old) = (Datum::json(asked.change.new), Datum::json(asked.change.old));
+        let request = Datum::json(&asked.info());
+        let authorizer = asked.authorizer();
+        let variables = [("object", &new), ("oldObject", &old), ("request", &request), ("authorizer", &authorizer)];
+        match conditions_hold(&self.conditions, &variables) {
+            Err(_) if self.may_fail => Ok(false),
+            holds => holds.map_err(|why| self.failed(&format!("a match condition cannot be evaluated: {why}"))),
+        }
+    }
 }

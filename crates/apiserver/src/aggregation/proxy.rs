@@ -7,15 +7,18 @@ use auth::{attributes::RequestInfo, user::ANONYMOUS};
 use http::{HeaderMap, HeaderName, Response, StatusCode, Version, header};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 
-use super::Remote;
 use crate::{
     authorizer,
     credentials::client_certificates::Lease,
+    egress::dial,
     filters::authentication,
-    handler::{Head, Session, header_value},
     http::body::ReplyBody,
-    pipeline::User,
-    state::ServerState,
+    request::{
+        User,
+        head::{Head, Session},
+    },
+    response::header_value,
+    state::{ServerState, api_services::Remote},
     status::ApiError,
     streams::proxy::{self, headers::Asked, relay},
 };
@@ -57,14 +60,14 @@ pub(crate) async fn answer(
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
     *request.uri_mut() = path.parse().map_err(|_| ApiError::bad_request("the path cannot be asked for"))?;
     *request.headers_mut() = told(asked.for_server(&remote.host()), &user);
-    let connection = remote.connect(shared).await.map_err(proxy::unreachable)?;
+    let connection = remote.connect(shared).await.map_err(dial::unreachable)?;
     let mut response = proxy::send(shared, connection, request, kept).await?;
     let fields = std::mem::take(response.headers_mut());
     let (status, upgrades) = (response.status(), response.status() == StatusCode::SWITCHING_PROTOCOLS);
     let headers = proxy::headers::for_client(fields, upgrades, str::to_owned);
     let body = match (upgrades, upgrade.filter(|_| wants)) {
         (true, Some(client)) => relay::join(lease, client, response),
-        (true, None) => return Err(proxy::unreachable("it changed the protocol unasked")),
+        (true, None) => return Err(dial::unreachable("it changed the protocol unasked")),
         (false, _) => relay::body(lease, response),
     };
     let mut answer = Response::new(body);

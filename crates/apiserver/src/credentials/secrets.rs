@@ -74,3 +74,10 @@ impl fmt::Debug for Secrets {
             .finish_non_exhaustive()
     }
 }
+
+/// Certificates in DER from PEM text; what is no certificate is skipped.
+#[must_use]
+pub fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
+    use rustls::pki_types::pem::PemObject;
+    CertificateDer::pem_slice_iter(pem.as_bytes()).filter_map(Result::ok).collect()
+}

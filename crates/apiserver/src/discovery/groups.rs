@@ -8,23 +8,24 @@ use api::{
     kinds::{Kind, Subresource},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use bytes::Bytes;
 use http::{Response, header};
 use ipnet::IpNet;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::{convert, hash, tagged};
+use super::convert;
 use crate::{
-    aggregation::Offer,
     config::Config,
-    handler::Head,
     http::{
         accept::{self, Encoding},
         body::ReplyBody,
     },
-    response::render,
-    state::catalog::Served,
+    request::head::Head,
+    response::{hash, render, tagged},
+    state::{
+        catalog::{Offer, Served},
+        documents::Aggregated,
+    },
 };
 
 /// Of a hash of a stored version; upstream's number.
@@ -160,10 +161,6 @@ pub(super) fn aggregated_version(head: &Head) -> Option<&'static str> {
     }
     None
 }
-
-/// `/api` and `/apis` in the aggregated form, in both versions, each with its tag.
-#[derive(Debug)]
-pub(crate) struct Aggregated([(Bytes, String); 4]);
 
 impl Aggregated {
     fn new(served: &Served) -> Self {

@@ -20,12 +20,13 @@ use rand::RngExt;
 use serde_json::Value;
 use store::{Freshness, View};
 
+use super::dial;
 use crate::{
+    node_client::kubelet::{self, Place},
     object,
     request::route::Target,
     state::ServerState,
     status::ApiError,
-    streams::{Place, container, proxy},
 };
 
 /// A port of a pod.
@@ -139,7 +140,7 @@ fn port_of_node(node: &Value, named: Named<'_>) -> Result<Backend, ApiError> {
     let own = node.pointer("/status/daemonEndpoints/kubeletEndpoint/Port").and_then(Value::as_u64);
     let internal = items(node, "/status/addresses").iter().find(|one| text(one, "/type") == "InternalIP");
     let ip = internal.and_then(|one| text(one, "/address").parse().ok());
-    let ip = ip.ok_or_else(|| proxy::unreachable("no preferred addresses found; known addresses: []"))?;
+    let ip = ip.ok_or_else(|| dial::unreachable("no preferred addresses found; known addresses: []"))?;
     let port = if named.port.is_empty() { 0 } else { number(named.port)? };
     let is_own = port == 0 || own == Some(port.into());
     let place = Place { node: named.name.to_owned(), ..Place::default() };
@@ -158,7 +159,7 @@ fn pod_port(pod: &Value, named: Named<'_>) -> Result<u16, ApiError> {
 }
 
 fn number(port: &str) -> Result<u16, ApiError> {
-    let unknown = || proxy::unreachable(format_args!("dial tcp: lookup tcp/{port}: unknown port"));
+    let unknown = || dial::unreachable(format_args!("dial tcp: lookup tcp/{port}: unknown port"));
     port.parse().ok().filter(|port| *port > 0).ok_or_else(unknown)
 }
 
@@ -227,7 +228,7 @@ fn get(view: &View, kind: &'static api::kinds::Kind, namespace: &str, name: &str
 }
 
 fn backend(pod: &Value, ip: IpAddr, port: u16, tls: bool) -> Backend {
-    Backend { place: Place { address: ip.to_string(), ..container::whole(pod) }, ip, port, tls }
+    Backend { place: Place { address: ip.to_string(), ..kubelet::whole(pod) }, ip, port, tls }
 }
 
 /// Nothing of the machine itself, of its links, or of many at once.

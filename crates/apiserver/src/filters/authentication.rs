@@ -1,8 +1,6 @@
 //! Who is it? Client certificate, bearer token, or nobody; then whom it wants to act as.
 //! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/authentication/>.
 
-pub(crate) mod token_last_used;
-
 use std::{borrow::Cow, sync::Arc};
 
 use auth::{
@@ -18,12 +16,14 @@ use tracing::debug;
 use crate::{
     authorizer,
     credentials::tokens::TokenError,
-    handler::{Head, Session},
     http::origin,
-    pipeline::User,
+    request::{
+        User,
+        head::{self, Head, Session, TOKEN_PROTOCOL},
+    },
     state::ServerState,
     status::ApiError,
-    streams::{self, TOKEN_PROTOCOL},
+    verbs::token_last_used,
 };
 
 /// Who makes this request, for what `asked` says (whoever that names).
@@ -66,7 +66,7 @@ pub(crate) async fn user(
 fn bearer(head: &Head) -> Result<Option<Cow<'_, str>>, ApiError> {
     match in_header(head) {
         Some(token) => Ok(Some(token.into())),
-        None if streams::is_websocket(head) => Ok(in_protocols(&head.headers)?.map(Cow::Owned)),
+        None if head::is_websocket(head) => Ok(in_protocols(&head.headers)?.map(Cow::Owned)),
         None => Ok(None),
     }
 }

@@ -19,9 +19,10 @@ use tokio::{
 
 use crate::{
     object,
-    pipeline::{self, Reply, Request},
+    request::{Reply, Request},
     state::ServerState,
     status::ApiError,
+    verbs::pipeline,
 };
 
 /// A write is large if its body or its stored object has more bytes.

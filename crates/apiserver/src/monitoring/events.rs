@@ -12,7 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 use store::{Freshness, Scope, View};
 
 use super::{Asked, fan_out, logs, permissions, times};
-use crate::{handler::plain, http::body::ReplyBody, object, status::ApiError};
+use crate::{http::body::ReplyBody, node_client::monitoring, object, response::plain, status::ApiError};
 
 /// What an answer without `since` begins with, where no number is wanted.
 const SINCE_DEFAULT: SignedDuration = SignedDuration::from_hours(24);
@@ -128,7 +128,7 @@ pub(super) async fn search(
         reservations.push(reservation);
         Ok(())
     };
-    let ask = super::Question::Events(question.clone());
+    let ask = monitoring::Question::Events(question.clone());
     let mut told = fan_out::all((&*records, &asked.tenant), &ask, (fan_out::read, Answer::extend), take).await?;
     // Another node has most of it, too.
     told.iter_mut().for_each(|warning| *warning = warning.replacen("what node", "what only node", 1));

@@ -6,8 +6,8 @@ use futures::{StreamExt, stream};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use super::{Node, Question, Records, RecordsError};
 use crate::{
+    node_client::monitoring::{Node, Question, Records, RecordsError},
     state::query_limits::{Reservation, Tenant},
     status::ApiError,
 };

@@ -13,10 +13,11 @@ use http::Response;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use super::{Asked, Records, fan_out, permissions, times};
+use super::{Asked, fan_out, permissions, times};
 use crate::{
-    handler::plain,
     http::{body::ReplyBody, query::Query},
+    node_client::monitoring::{self, Records},
+    response::plain,
     state::query_limits::Tenant,
     status::ApiError,
 };
@@ -110,7 +111,7 @@ pub(super) async fn search(
 ) -> Result<(Answer, Vec<String>), ApiError> {
     let (limit, newest) = (question.limit, question.newest);
     let mut found = Answer::default();
-    let asked = super::Question::Logs(question.clone());
+    let asked = monitoring::Question::Logs(question.clone());
     let mut merged = None;
     let take = |answer, reservation| {
         found = Answer::merge([std::mem::take(&mut found), answer], limit, newest);

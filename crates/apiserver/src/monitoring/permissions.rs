@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use store::{Event, Freshness, Scope, View};
 
 use super::Asked;
-use crate::{authorizer, object, pipeline::User, state::ServerState, status::ApiError};
+use crate::{authorizer, object, request::User, state::ServerState, status::ApiError};
 
 /// A permission: verb, API group, resource and subresource.
 pub(super) type Right = [&'static str; 4];

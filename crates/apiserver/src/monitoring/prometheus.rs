@@ -13,7 +13,7 @@ use promql::{Grid, Labels, NAME, Need, Query, QueryError};
 use serde_json::{Value, json};
 
 use super::{
-    Asked, Question,
+    Asked,
     encode::{self, QueryKind},
     fan_out::{self, Encoded},
     permissions::{self, Readable},
@@ -24,6 +24,7 @@ use super::{
 use crate::{
     authorizer,
     http::{accept::Encoding, body::ReplyBody},
+    node_client::monitoring::Question,
     response::render,
     status::ApiError,
 };

@@ -12,13 +12,16 @@ use std::{
 };
 
 use api::kinds::{Kind, config_map::CONFIG_MAP, namespace::NAMESPACE};
-use parking_lot::Mutex;
 use promql::{Budget, Query, QueryError, Rule, labels_bytes};
 use serde_json::Value;
 use store::{Freshness, Key, Record, Revision, View};
 
 use super::Asked;
-use crate::{object, state::ServerState, status::ApiError};
+use crate::{
+    object,
+    state::{ServerState, monitoring::Rules},
+    status::ApiError,
+};
 
 /// Where files of rules are.
 const FILES: (&str, &str) = ("kube-system", "prometheus-rules");
@@ -29,18 +32,8 @@ const OBJECTS: (&str, &str) = ("monitoring.coreos.com", "PrometheusRule");
 /// The Namespace label that makes a namespace's rules cluster-wide. The `admin` and `edit` roles cannot set it.
 const CLUSTER_WIDE: (&str, &str) = ("mesh.dev/cluster-rules", "true");
 
-/// Rules by the names that they record.
-type Rules = BTreeMap<String, Vec<Rule>>;
-
 /// Objects that hold rules.
 type Objects<'a> = Vec<(&'static Kind, &'a Arc<Record>)>;
-
-/// The versions of the objects that were read, and their rules.
-type Cached = (Vec<(Key, Revision)>, Arc<Rules>);
-
-/// The cluster-wide rules that were read last. Tenants' rules are not cached, because their total size has no bound.
-#[derive(Debug, Default)]
-pub(super) struct Cache(Mutex<Cached>);
 
 /// The rules that one user's query can use.
 pub(super) struct Store {

@@ -23,10 +23,10 @@ use super::{
     permissions::{self, Readable},
 };
 use crate::{
-    handler::plain,
     http::body::ReplyBody,
     object,
-    pipeline::User,
+    request::User,
+    response::plain,
     state::{ServerState, query_limits::Reservation},
     status::ApiError,
 };

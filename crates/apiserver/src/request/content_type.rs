@@ -2,8 +2,8 @@
 
 use api::protobuf;
 
-use super::route::Verb;
-use crate::{pipeline::BodyType, status::ApiError};
+use super::{BodyType, route::Verb};
+use crate::status::ApiError;
 
 /// Types of objects.
 const OBJECTS: &[&str] = &["application/json", "application/yaml", protobuf::MEDIA];

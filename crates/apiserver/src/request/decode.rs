@@ -14,11 +14,8 @@ use api::{
 };
 use serde_json::Value;
 
-use super::route::Target;
-use crate::{
-    pipeline::{BodyType, Request},
-    status::ApiError,
-};
+use super::{BodyType, Request, route::Target};
+use crate::status::ApiError;
 
 /// What upstream puts before all that its parser of YAML says.
 const YAML_ERROR: &str = "error converting YAML to JSON";

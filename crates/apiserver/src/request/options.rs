@@ -9,7 +9,8 @@ use api::{
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::{http::query::Query, pipeline::Request, status::ApiError, verbs::commit::Terms};
+use super::Request;
+use crate::{http::query::Query, status::ApiError};
 
 /// Options of a create, update or patch.
 #[derive(Clone, Debug)]
@@ -173,4 +174,15 @@ fn propagation(policy: Option<&str>, orphan: Option<bool>, errors: &mut Errors) 
             None
         }
     }
+}
+
+/// How a write is made.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms {
+    /// Leave out the writing.
+    pub dry_run: bool,
+    /// Only in this leadership term.
+    pub term: Option<u64>,
+    /// When the request came.
+    pub now: Timestamp,
 }

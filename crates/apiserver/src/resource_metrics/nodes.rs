@@ -1,6 +1,6 @@
 //! Asks all nodes what they and their pods use, at most every few seconds however many want to know. Main type: [`Asked`].
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use api::{
     condition,
@@ -16,18 +16,18 @@ use http::{Request, header};
 use http_body_util::Full;
 use serde_json::Value;
 use store::{Freshness, Record};
-use tokio::{
-    sync::Mutex,
-    time::{Instant, timeout},
-};
+use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use crate::{
     egress::exchange,
+    node_client::kubelet::{Kubelets, Place},
     object,
-    state::ServerState,
+    state::{
+        ServerState,
+        resource_metrics::{Asked, OfNode, Told},
+    },
     status::ApiError,
-    streams::{Kubelets, Place},
 };
 
 /// How long answers are good for.
@@ -41,21 +41,6 @@ const AT_ONCE: usize = 64;
 
 /// Where a node tells it.
 const PATH: &str = "/stats/usage";
-
-/// The newest answers.
-#[derive(Debug, Default)]
-pub(crate) struct Asked(Mutex<Option<(Instant, Arc<Told>)>>);
-
-/// What the nodes told, by their names.
-#[derive(Debug, Default)]
-pub(crate) struct Told(HashMap<String, OfNode>);
-
-#[derive(Debug)]
-struct OfNode {
-    itself: Value,
-    /// By namespace and name.
-    pods: HashMap<String, Value>,
-}
 
 impl Asked {
     /// What nodes told lately; asks them where that is too long ago. Whoever comes meanwhile waits for the same answers.

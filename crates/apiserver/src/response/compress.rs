@@ -7,7 +7,7 @@ use flate2::{Compression, write::GzEncoder};
 use futures::{StreamExt, stream};
 use http::{HeaderValue, Response, header};
 
-use crate::{handler::Head, http::body::ReplyBody};
+use crate::{http::body::ReplyBody, request::head::Head};
 
 /// Answers below this are sent as they are, as upstream has it.
 const MIN_BYTES: usize = 128 << 10;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use http::{Response, header};
 
-use crate::{handler::Head, http::body::ReplyBody};
+use crate::{http::body::ReplyBody, request::head::Head};
 
 /// What programs begin their `User-Agent` with that people look at the answers of.
 const PEOPLE: &[&str] = &["curl", "Wget", "Mozilla/5.0"];

@@ -16,7 +16,7 @@ use crate::{
         query::Query,
     },
     object,
-    pipeline::{Items, Object},
+    request::{Items, Object},
     status::ApiError,
 };
 

@@ -17,16 +17,17 @@ use api::{
 use arc_swap::ArcSwap;
 use futures::StreamExt;
 use parking_lot::Mutex;
+use serde_json::Value;
 use store::{Freshness, Revision, Scope, View};
 use tokio::sync::watch;
 
-use super::ServerState;
+use super::{
+    ServerState,
+    documents::{self, Aggregated, Document},
+};
 use crate::{
-    aggregation::Offer,
-    discovery::{groups::Aggregated, openapi},
     object,
     request::route::{self, Target},
-    resource_metrics,
 };
 
 /// Pause before definitions are followed anew after the store's watch ended.
@@ -40,7 +41,7 @@ pub struct Served {
     /// Discovery in the aggregated form.
     pub(crate) aggregated: OnceLock<Aggregated>,
     /// OpenAPI of all kinds in one document.
-    pub(crate) v2: Arc<openapi::Whole>,
+    pub(crate) v2: Arc<documents::Whole>,
     /// What other servers offer, the most wanted first, and what no kind here is of.
     pub(crate) offers: Arc<Vec<Offer>>,
     /// Names of definitions that are being deleted: nothing new is made of them.
@@ -65,7 +66,7 @@ pub struct Catalogs {
     seen: Mutex<Seen>,
     changed: watch::Sender<Arc<Catalog>>,
     /// OpenAPI of each group version, kept while its kinds stay.
-    pub(crate) v3: openapi::Pieces,
+    pub(crate) v3: documents::Pieces,
 }
 
 /// One that was compiled.
@@ -96,23 +97,18 @@ struct Seen {
     definitions: Vec<Definition>,
 }
 
-impl Default for Catalogs {
-    fn default() -> Self {
+impl Catalogs {
+    /// Starts with the built-in kinds and `offer`, the API group that this server implements without kinds.
+    pub(crate) fn new(offer: Offer) -> Self {
         let catalog = Catalog::built_in();
         Self {
-            now: ArcSwap::from_pointee(Served::new(
-                catalog.clone(),
-                Arc::new(vec![resource_metrics::offer()]),
-                Arc::default(),
-            )),
+            now: ArcSwap::from_pointee(Served::new(catalog.clone(), Arc::new(vec![offer]), Arc::default())),
             seen: Mutex::default(),
             changed: watch::Sender::new(catalog),
-            v3: openapi::Pieces::default(),
+            v3: documents::Pieces::default(),
         }
     }
-}
 
-impl Catalogs {
     /// What is served now.
     #[must_use]
     pub fn now(&self) -> Arc<Served> {
@@ -204,4 +200,17 @@ pub(crate) async fn follow(shared: Arc<ServerState>) {
             () = tokio::time::sleep(RESTART) => {}
         }
     }
+}
+
+/// What one offers, as discovery tells it.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Offer {
+    /// The group.
+    pub(crate) group: String,
+    /// The version.
+    pub(crate) version: String,
+    /// Its resources and their parts; `None` while it does not answer.
+    pub(crate) resources: Option<Vec<Value>>,
+    /// What it says of them in OpenAPI, if it does.
+    pub(crate) document: Option<Arc<Document>>,
 }

@@ -12,8 +12,8 @@ use prometheus_client::{
 };
 
 use crate::{
-    discovery::GIT_VERSION,
     request::route::{Target, Verb},
+    version::GIT_VERSION,
 };
 
 /// Upper bounds of the duration buckets, in seconds; a subset of upstream's.

@@ -18,7 +18,8 @@ use rules::Rule;
 use serde_json::Value;
 use store::{Revision, View};
 
-use crate::{admission::matching::Matching, object};
+use super::match_rules::Matching;
+use crate::object;
 
 /// A policy and where it holds.
 #[derive(Debug)]

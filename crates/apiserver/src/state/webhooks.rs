@@ -12,15 +12,12 @@ use api::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use parking_lot::Mutex;
-use rules::{Datum, Rule};
+use rules::Rule;
 use serde_json::Value;
 use store::{Revision, View};
 
-use crate::{
-    admission::matching::{Asked, Matching, conditions_hold},
-    object,
-    status::ApiError,
-};
+use super::match_rules::Matching;
+use crate::{object, status::ApiError};
 
 /// Who is asked, about what, and how.
 #[derive(Debug)]
@@ -40,7 +37,7 @@ pub(crate) struct Webhook {
     /// Who signs its certificate, in PEM; empty: whoever this machine trusts.
     pub(crate) authority: Vec<u8>,
     pub(crate) matching: Matching,
-    conditions: Vec<Rule>,
+    pub(crate) conditions: Vec<Rule>,
 }
 
 /// What was read of the newest state seen.
@@ -93,21 +90,6 @@ impl Webhook {
             authority: STANDARD.decode(text(webhook, "/clientConfig/caBundle")).unwrap_or_default(),
             matching: Matching::read(webhook),
             conditions: conditions.map(|one| Rule::stored(text(one, "/expression"))).collect(),
-        }
-    }
-
-    /// Whether its conditions hold.
-    pub(crate) fn wants(&self, asked: &Asked<'_>) -> Result<bool, ApiError> {
-        if self.conditions.is_empty() {
-            return Ok(true);
-        }
-        let (new, old) = (Datum::json(asked.change.new), Datum::json(asked.change.old));
-        let request = Datum::json(&asked.info());
-        let authorizer = asked.authorizer();
-        let variables = [("object", &new), ("oldObject", &old), ("request", &request), ("authorizer", &authorizer)];
-        match conditions_hold(&self.conditions, &variables) {
-            Err(_) if self.may_fail => Ok(false),
-            holds => holds.map_err(|why| self.failed(&format!("a match condition cannot be evaluated: {why}"))),
         }
     }
 

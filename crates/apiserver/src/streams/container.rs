@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use api::{
-    kinds::{pod::MIRROR, read::text},
-    meta,
-};
+use api::kinds::read::text;
 use serde_json::Value;
 use store::Freshness;
 
-use super::Place;
-use crate::{object, request::route::Target, state::ServerState, status::ApiError};
+use crate::{
+    node_client::kubelet::{Place, whole},
+    object,
+    request::route::Target,
+    state::ServerState,
+    status::ApiError,
+};
 
 /// Lists of containers in a pod's spec, and of their statuses in its status.
 const LISTS: [(&str, &str); 3] = [
@@ -30,18 +32,6 @@ pub(super) async fn pod(shared: &Arc<ServerState>, target: &Target) -> Result<Va
 /// The container that is meant; `wanted` may name none where there is one only.
 pub(super) fn find(pod: &Value, wanted: Option<&str>) -> Result<Place, ApiError> {
     Ok(Place { container: container(pod, wanted)?, ..whole(pod) })
-}
-
-/// The pod itself; one that only mirrors a file's pod says by which uid its node knows that.
-pub(crate) fn whole(pod: &Value) -> Place {
-    let uid = meta::annotation(pod, MIRROR).unwrap_or_else(|| meta::uid(pod));
-    Place {
-        node: text(pod, "/spec/nodeName").to_owned(),
-        namespace: text(pod, "/metadata/namespace").to_owned(),
-        pod: text(pod, "/metadata/name").to_owned(),
-        uid: uid.to_owned(),
-        ..Place::default()
-    }
 }
 
 fn container(pod: &Value, wanted: Option<&str>) -> Result<String, ApiError> {
@@ -82,6 +72,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::node_client::kubelet::whole;
+    use api::kinds::pod::MIRROR;
 
     fn check(containers: &[&str], init: &[&str], wanted: Option<&str>, expect: Result<&str, &str>) {
         let list = |names: &[&str]| names.iter().map(|name| json!({ "name": name })).collect::<Vec<_>>();

@@ -8,10 +8,11 @@ use hyper::upgrade::OnUpgrade;
 use serde_json::Value;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Command, Kubelets, Place, container, exec, log, port_forward, upgrade::Way};
+use super::{container, exec, log, port_forward, upgrade::Way};
 use crate::{
-    handler::Head,
     http::{body::ReplyBody, query::Query},
+    node_client::kubelet::{self, Command, Kubelets, Place},
+    request::head::Head,
     status::ApiError,
 };
 
@@ -54,7 +55,7 @@ pub async fn log(
 /// # Errors
 /// Where the pod has no such container.
 pub fn place(pod: &Value, container: &str) -> Result<Place, ApiError> {
-    if container.is_empty() { Ok(container::whole(pod)) } else { container::find(pod, Some(container)) }
+    if container.is_empty() { Ok(kubelet::whole(pod)) } else { container::find(pod, Some(container)) }
 }
 
 /// Connects a client, and gives what it is told.

@@ -13,7 +13,7 @@ use super::{
     messages::{self, Form},
     upgrade,
 };
-use crate::{handler::Head, http::body::ReplyBody, state::ServerState, status::ApiError};
+use crate::{http::body::ReplyBody, request::head::Head, state::ServerState, status::ApiError};
 
 /// Sends what a watch would send over HTTP.
 pub(crate) fn answer(

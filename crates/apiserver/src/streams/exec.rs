@@ -13,16 +13,16 @@ use tokio::sync::mpsc;
 use tracing::debug;
 
 use super::{
-    Asked, Command, Kubelets, Place, container,
+    Asked, container,
     direct::Client,
     session::{self, QUEUE},
     upgrade::{self, Way},
 };
 use crate::{
     authorizer,
-    handler::Head,
     http::{body::ReplyBody, query::Query},
-    request::route::Verb,
+    node_client::kubelet::{self, Command, Kubelets, Place},
+    request::{head::Head, route::Verb},
     state::ServerState,
     status::ApiError,
 };
@@ -88,7 +88,7 @@ pub(super) async fn may_connect(shared: &ServerState, asked: &Asked<'_>) -> Resu
 }
 
 /// A pod that waits for a node has nothing to connect to.
-pub(super) fn has_node(place: &super::Place) -> Result<(), ApiError> {
+pub(super) fn has_node(place: &kubelet::Place) -> Result<(), ApiError> {
     match place.node.is_empty() {
         true => Err(ApiError::bad_request(format!("pod {} does not have a host assigned", place.pod))),
         false => Ok(()),

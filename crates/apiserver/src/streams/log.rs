@@ -18,13 +18,15 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use super::{
-    Asked, Kubelets, LogOptions, Place, StreamError, container,
+    Asked, container,
     messages::{self, Form},
     upgrade,
 };
 use crate::{
-    handler::plain,
     http::{body::ReplyBody, query::Query},
+    node_client::kubelet::{Kubelets, LogOptions, Place, StreamError},
+    request::head,
+    response::plain,
     state::ServerState,
     status::ApiError,
 };
@@ -41,7 +43,7 @@ pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Resul
     if place.node.is_empty() {
         return Ok(empty());
     }
-    let wanted = upgrade::is_websocket(asked.head).then(|| upgrade::agree(asked.head, messages::PROTOCOLS, &[]));
+    let wanted = head::is_websocket(asked.head).then(|| upgrade::agree(asked.head, messages::PROTOCOLS, &[]));
     let wanted = wanted.transpose()?;
     let streams = &shared.streams;
     let kept = Arc::clone(&streams.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;

@@ -16,7 +16,7 @@ use tokio::{
 use tracing::debug;
 
 use super::{
-    Asked, Kubelets, Place, container,
+    Asked, container,
     direct::Client,
     exec::{has_node, may_connect},
     session::Idle,
@@ -24,7 +24,13 @@ use super::{
     upgrade::{self, UNNAMED, Way},
     websocket::{Message, NORMAL, Reader, Writer},
 };
-use crate::{handler::Head, http::body::ReplyBody, state::ServerState, status::ApiError};
+use crate::{
+    http::body::ReplyBody,
+    node_client::kubelet::{self, Kubelets, Place},
+    request::head::Head,
+    state::ServerState,
+    status::ApiError,
+};
 
 /// SPDY's bytes as a WebSocket's messages; and SPDY itself.
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
@@ -45,7 +51,7 @@ const READ_BYTES: usize = 32 << 10;
 pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
     may_connect(shared, &asked).await?;
     let pod = container::pod(shared, &asked.target).await?;
-    let place = container::whole(&pod);
+    let place = kubelet::whole(&pod);
     has_node(&place)?;
     let (way, ports, response) = agree(asked.head)?;
     let kept = Arc::clone(&shared.streams.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;

@@ -11,33 +11,29 @@ mod page;
 mod path;
 pub(crate) mod relay;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use api::status::Status;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::{body::Incoming, client::conn::http1};
 use hyper_util::rt::TokioIo;
-use tokio::{net::TcpStream, sync::OwnedSemaphorePermit, time::timeout};
-use tokio_rustls::TlsConnector;
+use tokio::{sync::OwnedSemaphorePermit, time::timeout};
 
 use self::{headers::Asked as Headers, path::Place};
-use super::{Asked, Duplex, IDLE_TIMEOUT};
+use super::{Asked, IDLE_TIMEOUT};
 use crate::{
-    egress::backend::{self, Backend, Server},
-    handler::header_value,
+    egress::{
+        backend,
+        dial::{connect, unreachable},
+    },
     http::body::ReplyBody,
+    node_client::kubelet::Duplex,
+    response::header_value,
     state::ServerState,
     status::ApiError,
 };
 
 /// Bytes of a pod's answer's head, and of what is read of it at once.
 const HEAD_BYTES: usize = 64 << 10;
-
-/// How long a server that is no pod may take to answer at all: Go's own number.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How long a pod may take to agree on TLS: Go's own number.
-const TLS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Asks the pod, and gives what it answers.
 pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
@@ -114,44 +110,6 @@ fn told(error: &hyper::Error) -> String {
         return "EOF".to_owned();
     }
     std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string)
-}
-
-/// A connection to a port of a Service: to one of its pods, wherever that runs, or to who is named instead of pods.
-///
-/// # Errors
-/// Where there is none that is ready, or it cannot be reached.
-pub(crate) async fn service(
-    shared: &ServerState,
-    namespace: &str,
-    name: &str,
-    port: u16,
-) -> Result<Box<dyn Duplex>, ApiError> {
-    match backend::of_port(shared, namespace, name, port).await? {
-        Server::Pod(backend) => connect(shared, &backend).await,
-        Server::Elsewhere(host, port) => {
-            let opened = timeout(DIAL_TIMEOUT, TcpStream::connect((host.as_str(), port))).await;
-            let opened = opened.map_err(|_| unreachable(format_args!("dial tcp {host}:{port}: i/o timeout")))?;
-            let opened = opened.map_err(|error| unreachable(format_args!("dial tcp {host}:{port}: {error}")))?;
-            Ok(Box::new(opened))
-        }
-    }
-}
-
-async fn connect(shared: &ServerState, backend: &Backend) -> Result<Box<dyn Duplex>, ApiError> {
-    let kubelets = shared.streams.kubelets()?;
-    let opened = kubelets.port_forward(&backend.place, backend.port).await.map_err(unreachable)?;
-    if !backend.tls {
-        return Ok(opened);
-    }
-    let agreed =
-        timeout(TLS_TIMEOUT, TlsConnector::from(unverified::client()).connect(backend.ip.into(), opened)).await;
-    let agreed = agreed.map_err(|_| unreachable("net/http: TLS handshake timeout"))?;
-    Ok(Box::new(agreed.map_err(|error| unreachable(format!("tls: {error}")))?))
-}
-
-/// 503: the pod could not be asked.
-pub(crate) fn unreachable(why: impl std::fmt::Display) -> ApiError {
-    Status::service_unavailable(format!("error trying to reach service: {why}")).into()
 }
 
 /// Relative links of a page need its path to end in a slash.

@@ -11,8 +11,11 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Command, Exit, IDLE_TIMEOUT, Process, Size, StreamError};
-use crate::status::ApiError;
+use super::IDLE_TIMEOUT;
+use crate::{
+    node_client::kubelet::{Command, Exit, Process, Size, StreamError},
+    status::ApiError,
+};
 
 /// Numbers of the streams, as WebSocket clients and nodes know them.
 pub(super) const STDIN: u8 = 0;

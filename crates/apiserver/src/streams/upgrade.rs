@@ -4,11 +4,7 @@ use api::status::Status;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 use super::websocket;
-use crate::{
-    handler::{Head, header_value},
-    http::body::ReplyBody,
-    status::ApiError,
-};
+use crate::{http::body::ReplyBody, request::head::Head, response::header_value, status::ApiError};
 
 /// Names the protocol within SPDY.
 const STREAM_PROTOCOL: &str = "x-stream-protocol-version";
@@ -51,11 +47,6 @@ pub(super) fn agree(
         return Ok((Way::Spdy(protocol), response));
     }
     Err(ApiError::bad_request("Upgrade request required"))
-}
-
-/// Whether the client wants a WebSocket.
-pub(crate) fn is_websocket(head: &Head) -> bool {
-    head.text(header::UPGRADE).is_some_and(|upgrade| upgrade.eq_ignore_ascii_case("websocket"))
 }
 
 /// Who named none is told none: what he did not offer would make him leave.

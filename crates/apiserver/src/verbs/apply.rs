@@ -14,8 +14,7 @@ use super::{
     upsert::{self, Ways},
 };
 use crate::{
-    pipeline::{Reply, Request},
-    request::{decode, options::WriteOptions},
+    request::{Reply, Request, decode, options::WriteOptions},
     state::ServerState,
     status::ApiError,
 };

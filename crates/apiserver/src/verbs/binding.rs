@@ -22,16 +22,12 @@ use store::{Guard, View};
 
 use super::commit::{self, Step, Write};
 use crate::{
-    admission::webhooks,
+    admission::{plugins::pod_topology_labels::inherit, webhooks},
     object,
-    pipeline::{Object, Reply, Request},
-    request::{decode, options::WriteOptions},
+    request::{Object, Reply, Request, decode, options::WriteOptions},
     state::ServerState,
     status::ApiError,
 };
-
-/// Labels of a node that its pods inherit.
-const TOPOLOGY: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 
 /// Binds one pod.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
@@ -87,15 +83,6 @@ fn bound(view: &View, pod: &mut Value, mut binding: Value, now: Timestamp) -> Re
         inherit(&mut binding, &object::decode(record));
     }
     bind(pod, &binding, now).map_err(|error| conflict(meta::name(pod), &error.to_string()))
-}
-
-/// Labels a binding, or a pod that is made for a node, with where that is.
-pub(crate) fn inherit(binding: &mut Value, node: &Value) {
-    for name in TOPOLOGY {
-        if let Some(value) = meta::label(node, name) {
-            binding["metadata"]["labels"][name] = value.into();
-        }
-    }
 }
 
 fn conflict(name: &str, why: &str) -> ApiError {

@@ -7,8 +7,8 @@ use store::Freshness;
 use super::{delete, list};
 use crate::{
     object,
-    pipeline::{Answer, Items, Reply, Request},
     request::{
+        Answer, Items, Reply, Request,
         options::DeleteOptions,
         route::{Target, Verb},
         selectors::Selection,

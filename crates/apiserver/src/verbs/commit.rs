@@ -5,13 +5,12 @@
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use serde_json::Value;
 use store::{Command, Freshness, Guard, Op, Outcome, Refusal, RequestId, Revision, View};
 
 use crate::{
     admission::{matching::Change, webhooks::Attention},
-    pipeline::Reply,
+    request::{Reply, options::Terms},
     state::ServerState,
     status::ApiError,
 };
@@ -37,17 +36,6 @@ pub enum Step {
     Write(Write),
     /// An update that removes the last finalizer. The write deletes the object, but admission sees an update to this one.
     Finalize(Write, Value),
-}
-
-/// How a write is made.
-#[derive(Clone, Copy, Debug)]
-pub struct Terms {
-    /// Leave out the writing.
-    pub dry_run: bool,
-    /// Only in this leadership term.
-    pub term: Option<u64>,
-    /// When the request came.
-    pub now: Timestamp,
 }
 
 /// Runs a decision to its end that no webhook has a say in.

@@ -7,8 +7,7 @@ use store::{Freshness, Op, Revision};
 
 use crate::{
     object,
-    pipeline::{Answer, Items, Object, Reply, Request},
-    request::route::Verb,
+    request::{Answer, Items, Object, Reply, Request, route::Verb},
     state::ServerState,
     status::ApiError,
 };

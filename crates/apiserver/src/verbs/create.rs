@@ -14,10 +14,9 @@ use super::{
     managed_fields,
 };
 use crate::{
-    admission::{self, webhooks::Attention},
+    admission::{self, plugins::namespace_lifecycle, webhooks::Attention},
     object,
-    pipeline::{Answer, Object, Reply, Request},
-    request::{decode, options::WriteOptions},
+    request::{Answer, Object, Reply, Request, decode, options::WriteOptions},
     service_allocation,
     state::ServerState,
     status::ApiError,
@@ -105,7 +104,7 @@ pub(super) fn complete_and_decide(
     decode::check_lists(kind, &object, None)?;
     if let Some(complete) = admission::completion(kind) {
         // That there is no such namespace is told before anything else.
-        admission::namespace_open(view, kind, meta::namespace(&object), meta::name(&object))?;
+        namespace_lifecycle::namespace_open(view, kind, meta::namespace(&object), meta::name(&object))?;
         kind.default(&mut object);
         // Nobody owns what the cluster adds, so that nobody takes it away by not saying it again.
         own(request, options, &mut object)?;
@@ -171,7 +170,7 @@ fn decide(
     let kind = request.target.kind;
     let (namespace, name) = (meta::namespace(object), meta::name(object));
     let key = object::key(kind, namespace, name);
-    guards.extend(admission::namespace_open(view, kind, namespace, name)?);
+    guards.extend(namespace_lifecycle::namespace_open(view, kind, namespace, name)?);
     if let Some(record) = view.get(&key) {
         let is_ending = meta::is_being_deleted(&object::decode(record));
         return Err(if is_ending { ApiError::still_exists(kind, name) } else { ApiError::already_exists(kind, name) });

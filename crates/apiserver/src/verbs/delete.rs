@@ -8,14 +8,16 @@ use serde_json::{Value, json};
 use store::{Guard, Op, Record, View};
 
 use super::{
-    commit::{self, Step, Terms, Write},
+    commit::{self, Step, Write},
     lifecycle,
 };
 use crate::{
     admission::{self, webhooks::Attention},
     object,
-    pipeline::{Object, Reply, Request},
-    request::options::{DeleteOptions, Propagation},
+    request::{
+        Object, Reply, Request,
+        options::{DeleteOptions, Propagation, Terms},
+    },
     service_allocation,
     state::ServerState,
     status::{ApiError, resource},

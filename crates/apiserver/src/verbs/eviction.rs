@@ -16,16 +16,15 @@ use store::{Freshness, Guard, View};
 use self::budget::{Budget, Verdict};
 use super::{
     binding::success,
-    commit::{self, Step, Terms},
+    commit::{self, Step},
     delete,
 };
 use crate::{
     admission::webhooks,
     object,
-    pipeline::{Reply, Request},
     request::{
-        decode,
-        options::{DeleteOptions, WriteOptions},
+        Reply, Request, decode,
+        options::{DeleteOptions, Terms, WriteOptions},
     },
     state::ServerState,
     status::ApiError,

@@ -7,7 +7,7 @@ use store::Freshness;
 use super::resource_version;
 use crate::{
     object,
-    pipeline::{Object, Reply, Request},
+    request::{Object, Reply, Request},
     state::ServerState,
     status::ApiError,
 };

@@ -10,8 +10,7 @@ use store::{Freshness, Record, Revision, View};
 use super::resource_version::{self, Wanted};
 use crate::{
     conversion,
-    pipeline::{Answer, Items, Reply, Request},
-    request::{continue_token::Place, selectors::Selection},
+    request::{Answer, Items, Reply, Request, continue_token::Place, selectors::Selection},
     state::ServerState,
     status::ApiError,
 };

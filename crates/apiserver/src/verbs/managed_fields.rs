@@ -10,8 +10,7 @@ use api::{
 use serde_json::Value;
 
 use crate::{
-    pipeline::Request,
-    request::{decode, options::WriteOptions},
+    request::{Request, decode, options::WriteOptions},
     status::ApiError,
 };
 

@@ -12,8 +12,7 @@ use serde_json::Value;
 
 use super::{managed_fields, update};
 use crate::{
-    pipeline::{BodyType, Reply, Request},
-    request::{decode, options::WriteOptions},
+    request::{BodyType, Reply, Request, decode, options::WriteOptions},
     state::ServerState,
     status::ApiError,
 };

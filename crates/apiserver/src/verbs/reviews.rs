@@ -8,11 +8,10 @@ use auth::{User, review};
 use serde_json::Value;
 use store::Freshness;
 
+use super::token_last_used;
 use crate::{
     authorizer,
-    filters::authentication::token_last_used,
-    pipeline::{Object, Reply, Request},
-    request::{decode, options::WriteOptions},
+    request::{Object, Reply, Request, decode, options::WriteOptions},
     state::ServerState,
     status::ApiError,
 };

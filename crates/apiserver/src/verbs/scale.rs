@@ -14,8 +14,7 @@ use serde_json::Value;
 use super::{get, managed_fields, update};
 use crate::{
     conversion, object,
-    pipeline::{Answer, BodyType, Object, Reply, Request},
-    request::{decode, options::WriteOptions, route::Verb},
+    request::{Answer, BodyType, Object, Reply, Request, decode, options::WriteOptions, route::Verb},
     state::ServerState,
     status::ApiError,
 };

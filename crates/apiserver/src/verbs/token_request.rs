@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use store::{Freshness, View};
 
 use crate::{
-    admission, object,
-    pipeline::{Object, Reply, Request},
-    request::{decode, options::WriteOptions},
+    admission::plugins::node_restriction,
+    object,
+    request::{Object, Reply, Request, decode, options::WriteOptions},
     state::ServerState,
     status::ApiError,
 };
@@ -30,7 +30,7 @@ pub(crate) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     if !errors.is_empty() {
         return Err(ApiError::invalid("authentication.k8s.io", "TokenRequest", "", &errors));
     }
-    admission::token(shared, &request, &asked).await?;
+    node_restriction::token(shared, &request, &asked).await?;
     let mut spec = read_request(&asked, shared.tokens.audiences());
     spec.seconds = spec.seconds.min(i64::try_from(shared.config.max_token_seconds).unwrap_or(i64::MAX));
     let view = shared.storage.read(Freshness::Linearizable).await?;

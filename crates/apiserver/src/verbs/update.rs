@@ -19,8 +19,7 @@ use super::{
 use crate::{
     admission::{self, webhooks::Attention},
     object,
-    pipeline::{Object, Reply, Request},
-    request::{decode, options::WriteOptions},
+    request::{Object, Reply, Request, decode, options::WriteOptions},
     service_allocation,
     state::ServerState,
     status::ApiError,

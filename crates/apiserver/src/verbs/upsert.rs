@@ -8,11 +8,9 @@ use store::{Freshness, View};
 use super::{commit, create, update};
 use crate::{
     admission::{self, webhooks::Attention},
-    authorizer::{self, Rules},
-    object,
-    pipeline::{Reply, Request},
-    request::{options::WriteOptions, route::Verb},
-    state::ServerState,
+    authorizer, object,
+    request::{Reply, Request, options::WriteOptions, route::Verb},
+    state::{ServerState, rbac::Rules},
     status::ApiError,
 };
 

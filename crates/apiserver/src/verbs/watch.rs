@@ -6,6 +6,7 @@
 use std::{collections::VecDeque, pin::Pin, sync::Arc, time::Duration};
 
 use api::kinds::Kind;
+use async_trait::async_trait;
 use futures::{FutureExt, StreamExt, future::BoxFuture};
 use store::{Event, Freshness, Record, Revision, View, Watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
@@ -14,8 +15,7 @@ use super::{list, resource_version};
 use crate::{
     conversion,
     http::query::Query,
-    pipeline::{Answer, Reply, Request},
-    request::selectors::Selection,
+    request::{Answer, Change, ChangeStream, Reply, Request, selectors::Selection},
     state::ServerState,
     status::ApiError,
 };
@@ -28,36 +28,6 @@ const CHUNK_TRANSACTIONS: usize = 64;
 
 /// Longest time a watch may ask for, as upstream has none: a day.
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-
-/// One change as a watcher sees it.
-#[derive(Clone, Debug)]
-pub enum Change {
-    /// It is there now, or was at the start.
-    Added(Arc<Record>),
-    /// It has changed.
-    Modified(Arc<Record>),
-    /// It is gone, or no longer wanted, since this revision.
-    Deleted(Arc<Record>, Revision),
-    /// Nothing up to here was missed; `initial` ends the initial state.
-    Bookmark {
-        /// Up to where.
-        revision: Revision,
-        /// Does it end the initial state?
-        initial: bool,
-    },
-    /// The last one: why the watch ends.
-    Failed(ApiError),
-}
-
-impl Change {
-    /// About how large its object is.
-    fn bytes(&self) -> usize {
-        match self {
-            Self::Added(record) | Self::Modified(record) | Self::Deleted(record, _) => record.body.rendered_bound(),
-            Self::Bookmark { .. } | Self::Failed(_) => 0,
-        }
-    }
-}
 
 /// A running watch.
 pub struct Feed {
@@ -129,6 +99,15 @@ async fn start(shared: &Arc<ServerState>, query: &Query) -> Result<Start, ApiErr
     Ok(Start { after, initial: None, announced: false })
 }
 
+#[async_trait]
+impl ChangeStream for Feed {
+    /// The next changes, never none; `None` at the end.
+    async fn next(&mut self) -> Option<Vec<Change>> {
+        let changes = self.stored().await?;
+        Some(conversion::changes(&self.shared, self.kind, changes).await)
+    }
+}
+
 impl Feed {
     fn new(
         shared: &Arc<ServerState>,
@@ -157,12 +136,6 @@ impl Feed {
             selection,
             failed,
         })
-    }
-
-    /// The next changes, never none; `None` at the end.
-    pub async fn next(&mut self) -> Option<Vec<Change>> {
-        let changes = self.stored().await?;
-        Some(conversion::changes(&self.shared, self.kind, changes).await)
     }
 
     /// The same, as they are stored.

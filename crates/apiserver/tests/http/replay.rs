@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use api::kinds::config_map::CONFIG_MAP;
-use apiserver::{Client, client::PatchType, object::name_of, verbs::watch::Change};
+use apiserver::{Client, client::PatchType, object::name_of, request::Change};
 use auth::User;
 use serde_json::{Value, json};
 use store::{Record, Revision};

@@ -6,7 +6,7 @@ use api::kinds::{
 use apiserver::{
     ApiError, Config,
     client::PatchType,
-    verbs::watch::{Change, Feed},
+    request::{Change, ChangeStream},
 };
 use auth::User;
 use serde_json::{Value, json};
@@ -118,7 +118,7 @@ async fn a_page_can_be_had_from_any_server_while_the_window_reaches_back_and_the
     assert_eq!((first.records.len(), first.remaining), (2, Some(3)));
     admin.create(&SECRET, "default", &json!({ "metadata": { "name": "s9" } })).await.unwrap();
     admin.delete(&SECRET, "default", "s3", &Value::Null).await.unwrap();
-    let names = |items: &apiserver::pipeline::Items| {
+    let names = |items: &apiserver::request::Items| {
         items.records.iter().map(|r| apiserver::object::name_of(&r.key).to_owned()).collect::<Vec<_>>()
     };
     let more = [("continue", first.continue_token.as_str())];
@@ -151,7 +151,7 @@ async fn a_page_can_be_had_from_any_server_while_the_window_reaches_back_and_the
     assert_eq!((names(&rest), rest.revision), (vec!["s4".into(), "s9".into()], page.revision));
 }
 
-async fn next(feed: &mut Feed) -> Vec<String> {
+async fn next(feed: &mut Box<dyn ChangeStream>) -> Vec<String> {
     let changes = feed.next().await.unwrap();
     let name = |record: &store::Record| apiserver::object::name_of(&record.key).to_owned();
     let told = changes.iter().map(|change| match change {

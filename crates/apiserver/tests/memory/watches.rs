@@ -1,7 +1,7 @@
 //! How a watch ends.
 
 use api::kinds::{config_map::CONFIG_MAP, secret::SECRET};
-use apiserver::verbs::watch::Change;
+use apiserver::request::Change;
 use serde_json::json;
 
 use crate::cluster::cluster;

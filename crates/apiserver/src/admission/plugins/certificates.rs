@@ -10,7 +10,7 @@ use api::{
 use auth::Attributes;
 use serde_json::{Value, json};
 
-use crate::{pipeline::Request, state::ServerState, status::ApiError};
+use crate::{request::Request, state::ServerState, status::ApiError};
 
 /// The signer whose certificates the API server believes.
 const CLIENTS: &str = "kubernetes.io/kube-apiserver-client";

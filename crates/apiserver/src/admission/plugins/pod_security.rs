@@ -4,7 +4,6 @@
 
 use std::{
     collections::HashSet,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -19,15 +18,16 @@ use auth::pod_security::{
     judge, labels, namespace,
     review::{matters, template},
 };
-use parking_lot::Mutex;
 use serde_json::Value;
 use store::{Freshness, Record, View};
 use tracing::info;
 
 use crate::{
     object,
-    pipeline::Request,
-    request::decode,
+    request::{
+        Request, decode,
+        remarks::{Remark, Remarks},
+    },
     state::{ServerState, metrics::Judged},
     status::ApiError,
 };
@@ -41,22 +41,7 @@ const AT_ONCE: usize = 32;
 /// Parts of a pod that cannot change what it runs.
 const HARMLESS: [&str; 8] = ["exec", "attach", "binding", "eviction", "log", "portforward", "proxy", "status"];
 
-/// What admission has to say to the client beside its verdict. The newest decision on a request counts.
-#[derive(Clone, Debug, Default)]
-pub struct Remarks(Arc<Mutex<Option<Remark>>>);
-
-#[derive(Clone, Debug)]
-enum Remark {
-    Warning(String),
-    /// This namespace allows less from now on.
-    Stricter(String, LevelVersion),
-}
-
 impl Remarks {
-    fn set(&self, remark: Option<Remark>) {
-        *self.0.lock() = remark;
-    }
-
     /// What the client is to be warned of, once his write is done.
     pub(crate) async fn warnings(&self, shared: &ServerState) -> Vec<String> {
         let remark = self.0.lock().take();

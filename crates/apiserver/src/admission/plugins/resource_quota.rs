@@ -20,22 +20,14 @@ use api::{
 };
 use serde_json::Value;
 use store::{Freshness, Guard, Key, Op, View};
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::OwnedMutexGuard;
 
-use crate::{object, pipeline::Request, state::ServerState, status::ApiError};
-
-/// Writers of different namespaces rarely wait for each other.
-const LANES: usize = 64;
-
-/// Where the writers of namespaces with a quota wait for their turn: each changes the quota, and would run into the others.
-#[derive(Debug)]
-pub struct QuotaLocks([Arc<Mutex<()>>; LANES]);
-
-impl Default for QuotaLocks {
-    fn default() -> Self {
-        Self(std::array::from_fn(|_| Arc::default()))
-    }
-}
+use crate::{
+    object,
+    request::Request,
+    state::{ServerState, quota_locks::LANES},
+    status::ApiError,
+};
 
 /// Waits for the other writers of this node whose objects of this kind the namespace's quotas count too; `None` where none does.
 ///

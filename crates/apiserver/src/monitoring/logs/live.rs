@@ -13,7 +13,8 @@ use logs::{Answer, Question};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::{
-    monitoring::{Records, RecordsError, fan_out},
+    monitoring::fan_out,
+    node_client::monitoring::{self, Records, RecordsError},
     status::ApiError,
 };
 
@@ -158,7 +159,7 @@ async fn open(
     node: &str,
     question: Question,
 ) -> Result<BoxStream<'static, Result<Bytes, RecordsError>>, RecordsError> {
-    let mut parts = records.ask(node, &super::super::Question::Logs(question)).await?;
+    let mut parts = records.ask(node, &monitoring::Question::Logs(question)).await?;
     match parts.next().await {
         Some(Ok(_)) => Ok(parts),
         Some(Err(error)) => Err(error),

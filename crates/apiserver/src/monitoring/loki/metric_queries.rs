@@ -21,6 +21,7 @@ use crate::{
         fan_out::{self, Encoded},
         times,
     },
+    node_client::monitoring,
     state::query_limits::Reservation,
     status::ApiError,
 };
@@ -147,7 +148,7 @@ async fn fetch(
     };
     let (mut lines, mut events) = (Encoded::default(), None);
     if let Some(selected) = scope.lines {
-        let question = super::super::Question::Counts(Count { lines: selected, ..count.clone() });
+        let question = monitoring::Question::Counts(Count { lines: selected, ..count.clone() });
         let records = asked.shared.archive.records()?;
         lines = fan_out::encoded((&*records, &asked.tenant), &question).await?;
     }

@@ -8,8 +8,8 @@ use super::{Renderer, encode, table};
 use crate::{
     http::accept::{Encoding, Shape},
     object,
+    request::Change,
     response::cache::Form,
-    verbs::watch::Change,
 };
 
 /// Ends the initial state of a streaming list.

@@ -10,7 +10,7 @@ use crate::{
         accept::{Encoding, Shape},
         body::ReplyBody,
     },
-    pipeline::Items,
+    request::Items,
 };
 
 /// Bytes of an answer that is sent whole, with its length.

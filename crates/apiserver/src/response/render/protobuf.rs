@@ -12,7 +12,7 @@ use super::{CHUNK_BYTES, Renderer, list_metadata};
 use crate::{
     http::{accept::Shape, body::ReplyBody},
     object,
-    pipeline::Items,
+    request::Items,
     response::cache::Form,
 };
 

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::{Renderer, list_metadata, partial};
-use crate::{object, pipeline::Items, status::ApiError};
+use crate::{object, request::Items, status::ApiError};
 
 /// What a row carries beside its cells.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -9,11 +9,13 @@ use tokio::{
     time::timeout,
 };
 
-use crate::streams::{
-    Command,
-    session::{ERROR, Ending, Incoming, Outgoing, QUEUE, RESIZE, STDERR, STDIN, STDOUT},
-    upgrade::UNNAMED,
-    websocket::{GOODBYE_TIMEOUT, Message, NORMAL, Reader, Writer, numbered},
+use crate::{
+    node_client::kubelet::Command,
+    streams::{
+        session::{ERROR, Ending, Incoming, Outgoing, QUEUE, RESIZE, STDERR, STDIN, STDOUT},
+        upgrade::UNNAMED,
+        websocket::{GOODBYE_TIMEOUT, Message, NORMAL, Reader, Writer, numbered},
+    },
 };
 
 /// Only the newest can end the input.

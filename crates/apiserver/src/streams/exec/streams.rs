@@ -9,12 +9,14 @@ use tokio::{
     time::timeout,
 };
 
-use crate::streams::{
-    Command,
-    session::{ERROR, Ending, Incoming, Outgoing, STDERR, STDOUT},
-    spdy,
-    upgrade::UNNAMED,
-    websocket::GOODBYE_TIMEOUT,
+use crate::{
+    node_client::kubelet::Command,
+    streams::{
+        session::{ERROR, Ending, Incoming, Outgoing, STDERR, STDOUT},
+        spdy,
+        upgrade::UNNAMED,
+        websocket::GOODBYE_TIMEOUT,
+    },
 };
 
 /// The last tells the end by a Status.

@@ -14,9 +14,9 @@ use tokio::{
 use super::{Sink, refusal, splice};
 use crate::{
     http::query::Query,
+    node_client::kubelet::{Kubelets, Place},
     status::ApiError,
     streams::{
-        Kubelets, Place,
         session::{Idle, QUEUE},
         websocket::{Message, NORMAL, Reader, Writer, numbered},
     },

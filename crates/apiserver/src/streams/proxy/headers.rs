@@ -4,7 +4,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use super::path::Place;
-use crate::{handler::header_value, streams::TOKEN_PROTOCOL};
+use crate::{request::head::TOKEN_PROTOCOL, response::header_value};
 
 /// What answers say of themselves, unless the pod says otherwise.
 pub(crate) const UNCACHED: &str = "no-cache, private";

@@ -17,9 +17,16 @@ use serde_json::json;
 use store::View;
 use tracing::debug;
 
+use super::pipeline;
 use crate::{
-    client::{Client, PatchType},
     credentials::tokens::stored,
+    http::query::Query,
+    request::{
+        BodyType, Request,
+        conversions::Conversions,
+        remarks::Remarks,
+        route::{Target, Verb},
+    },
     state::ServerState,
 };
 
@@ -31,12 +38,25 @@ pub(crate) fn note(shared: &Arc<ServerState>, view: &View, claims: &Claims, now:
     let Some(today) = use_to_note(&secret, now) else { return };
     // One at a time: the first request of a day is followed by many before its note is read here.
     let Ok(turn) = Arc::clone(&shared.tokens.noting).try_acquire_owned() else { return };
-    let client =
-        Client::new(Arc::clone(shared)).of(User::new("system:apiserver", &["system:masters"]), "kube-apiserver");
+    let shared = Arc::clone(shared);
     let patch = json!({ "metadata": { "uid": meta::uid(&secret), "labels": { LAST_USED: today } } });
     tokio::spawn(async move {
         let _held = turn;
-        let noted = client.patch(&SECRET, &namespace, meta::name(&secret), "", &patch, PatchType::MergePatch).await;
+        let request = Request {
+            user: Arc::new(User::new("system:apiserver", &["system:masters"])),
+            verb: Verb::Patch,
+            target: Target::new(&SECRET, &namespace, meta::name(&secret)),
+            query: Query::default(),
+            body: patch.to_string().into(),
+            body_type: BodyType::MergePatch,
+            user_agent: "kube-apiserver".to_owned(),
+            term: None,
+            now: clock::now(),
+            remarks: Remarks::default(),
+            lease: shared.lease(None),
+            conversions: Conversions::default(),
+        };
+        let noted = pipeline::run(&shared, request).await;
         if let Err(error) = noted {
             debug!(%error, namespace, secret = meta::name(&secret), "use of a token not noted");
         }

@@ -1,0 +1,44 @@
+//! NamespaceLifecycle: rejects new objects in a missing or terminating namespace, and protects the system namespaces from deletion.
+
+use api::{
+    kinds::{Kind, namespace::NAMESPACE},
+    status::{Cause, Details, Status},
+};
+use store::{Guard, View};
+
+use crate::{
+    object,
+    status::{ApiError, resource},
+};
+
+/// Namespaces that cannot be deleted.
+pub(crate) const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
+
+/// The namespace of a new object must be there and stay.
+///
+/// # Errors
+/// 404 where it is not there, 403 where it is being deleted.
+pub fn namespace_open(view: &View, kind: &Kind, namespace: &str, name: &str) -> Result<Vec<Guard>, ApiError> {
+    if !kind.namespaced {
+        return Ok(Vec::new());
+    }
+    let key = object::key(&NAMESPACE, "", namespace);
+    let record = view.get(&key).ok_or_else(|| ApiError::not_found(&NAMESPACE, namespace))?;
+    let phase = record.fields.iter().find(|(field, _)| &**field == "status.phase");
+    if phase.is_some_and(|(_, phase)| &**phase == "Terminating") {
+        return Err(terminating(kind, namespace, name));
+    }
+    Ok(vec![Guard::Unchanged(key, record.modified)])
+}
+
+fn terminating(kind: &Kind, namespace: &str, name: &str) -> ApiError {
+    let why = format!("unable to create new content in namespace {namespace} because it is being terminated");
+    let mut status = Status::forbidden(resource(kind), name, why);
+    let cause = Cause {
+        reason: "NamespaceTerminating".into(),
+        message: format!("namespace {namespace} is being terminated"),
+        field: "metadata.namespace".into(),
+    };
+    status.details = Some(Details { causes: vec![cause], ..status.details.unwrap_or_default() });
+    status.into()
+}

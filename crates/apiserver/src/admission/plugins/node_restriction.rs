@@ -1,0 +1,95 @@
+//! NodeRestriction: limits what a kubelet can modify, and which ServiceAccount tokens it can request.
+
+use api::{
+    kinds::{
+        csi_driver::CSI_DRIVER,
+        persistent_volume::PERSISTENT_VOLUME,
+        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
+        pod::{POD, claim_name},
+        read::{items, text},
+    },
+    meta,
+};
+use auth::{
+    Attributes,
+    node::{Operation, Write, audience, restrict},
+};
+use serde_json::Value;
+use store::{Freshness, Guard, View};
+
+use crate::{authorizer, object, request::Request, state::ServerState, status::ApiError};
+
+/// What a kubelet may not touch although RBAC lets nodes do it.
+pub(crate) fn restricted(
+    shared: &ServerState,
+    request: &Request,
+    new: Option<&Value>,
+    old: Option<&Value>,
+) -> Result<Vec<Guard>, ApiError> {
+    let write = write(request, new, old);
+    let checked = shared.rules.with_nodes(|index| restrict(&request.user, &write, index));
+    // A create has its name in the object only.
+    let name = Some(write.name).filter(|name| !name.is_empty()).or(new.map(meta::name)).unwrap_or_default();
+    checked.map(|()| Vec::new()).map_err(|why| ApiError::forbidden(request.target.kind, name, why))
+}
+
+fn write<'a>(request: &'a Request, new: Option<&'a Value>, old: Option<&'a Value>) -> Write<'a> {
+    let target = &request.target;
+    let operation = match (new, old) {
+        (_, None) => Operation::Create,
+        (Some(_), Some(_)) => Operation::Update,
+        (None, Some(_)) => Operation::Delete,
+    };
+    Write {
+        operation,
+        group: target.kind.group,
+        resource: target.kind.plural,
+        subresource: target.sub.map_or("", |sub| sub.name),
+        namespace: &target.namespace,
+        name: &target.name,
+        new,
+        old,
+    }
+}
+
+/// The CSIDrivers of a pod's volumes.
+fn drivers_of(view: &View, pod: &Value) -> Vec<Value> {
+    let found =
+        |kind, namespace: &str, name: &str| Some(object::decode(view.get(&object::key(kind, namespace, name))?));
+    let driver = |volume: &Value| {
+        let own = text(volume, "/csi/driver");
+        if !own.is_empty() {
+            return Some(own.to_owned());
+        }
+        let claim = found(&PERSISTENT_VOLUME_CLAIM, meta::namespace(pod), &claim_name(pod, volume)?)?;
+        let bound = found(&PERSISTENT_VOLUME, "", text(&claim, "/spec/volumeName"))?;
+        Some(text(&bound, "/spec/csi/driver").to_owned())
+    };
+    let names = items(pod, "/spec/volumes").iter().filter_map(driver);
+    names.filter_map(|name: String| found(&CSI_DRIVER, "", &name)).collect()
+}
+
+/// The check of a token request, which no object is written for.
+///
+/// # Errors
+/// 403 where a kubelet asks for a token that none of its pods needs.
+pub(crate) async fn token(shared: &ServerState, request: &Request, asked: &Value) -> Result<(), ApiError> {
+    let (user, write) = (&request.user, write(request, Some(asked), None));
+    let told = authorizer::ask(shared, user, |rules| rules.with_nodes(|index| restrict(user, &write, index))).await;
+    let refused = |why: String| ApiError::forbidden(request.target.kind, &request.target.name, why);
+    told.map_err(|why| refused(why.0))?;
+    if user.node_name().is_none() {
+        return Ok(());
+    }
+    let view = shared.storage.read(Freshness::Linearizable).await?;
+    let key = object::key(&POD, &request.target.namespace, text(asked, "/spec/boundObjectRef/name"));
+    // That there is no such pod is told where the token is made.
+    let Some(record) = view.get(&key) else { return Ok(()) };
+    let pod = object::decode(record);
+    let unmounted = audience::unmounted(asked, &pod, &drivers_of(&view, &pod)).map_err(|why| refused(why.0))?;
+    let Some(audience) = unmounted else { return Ok(()) };
+    let (namespace, account) = (&request.target.namespace, &request.target.name);
+    let right = Attributes::resource(user, audience::REQUEST, "", audience, namespace, account);
+    let told = authorizer::ask(shared, user, |rules| rules.ask(&right).is_allowed().then_some(()).ok_or(())).await;
+    told.map_err(|()| refused(audience::refusal(&user.name, audience)))
+}

@@ -1,0 +1,70 @@
+//! Priority: resolves the PriorityClass of a new pod, and allows only one default class.
+
+use api::{
+    kinds::{
+        priority_class::{self, PRIORITY_CLASS},
+        read::{is_true, text},
+    },
+    meta,
+};
+use serde_json::Value;
+use store::View;
+
+use super::pod::{Guards, read, refused};
+use crate::{object, status::ApiError};
+
+pub(super) fn priority(view: &View, pod: &mut Value) -> Guards {
+    let name = text(pod, "/spec/priorityClassName");
+    let (class, guards) = match name {
+        "" => (default_class(view), Vec::new()),
+        name => match read(view, &PRIORITY_CLASS, "", name) {
+            Some((class, guard)) => (Some(class), vec![guard]),
+            None => return Err(refused(pod, &format!("no PriorityClass with name {name} was found"))),
+        },
+    };
+    let value = class.as_ref().map_or(0, priority_class::value);
+    let policy = class.as_ref().map(|class| text(class, "/preemptionPolicy")).filter(|policy| !policy.is_empty());
+    let policy = policy.unwrap_or("PreemptLowerPriority").to_owned();
+    if let Some(own) = pod.pointer("/spec/priority").and_then(Value::as_i64).filter(|own| *own != value) {
+        let why = format!(
+            "the integer value of priority ({own}) must not be provided in pod spec; priority admission controller computed {value} from the given PriorityClass name"
+        );
+        return Err(refused(pod, &why));
+    }
+    let own = text(pod, "/spec/preemptionPolicy");
+    if !own.is_empty() && own != policy {
+        let why = format!(
+            "the string value of PreemptionPolicy ({own}) must not be provided in pod spec; priority admission controller computed {policy} from the given PriorityClass name"
+        );
+        return Err(refused(pod, &why));
+    }
+    if let Some(class) = class {
+        pod["spec"]["priorityClassName"] = meta::name(&class).into();
+    }
+    pod["spec"]["priority"] = value.into();
+    pod["spec"]["preemptionPolicy"] = policy.into();
+    Ok(guards)
+}
+
+/// The class of pods that name none; the least of several, which may be there for a moment.
+fn default_class(view: &View) -> Option<Value> {
+    let prefix = object::prefix(&PRIORITY_CLASS, "");
+    let classes = view.range(&prefix, None).map(|record| object::decode(record));
+    classes.filter(|class| is_true(class, "/globalDefault")).min_by_key(priority_class::value)
+}
+
+/// One class alone is that of pods that name none.
+///
+/// # Errors
+/// 403 where there is another.
+pub(crate) fn only_default(view: &View, class: &Value) -> Result<(), ApiError> {
+    let other = default_class(view).filter(|other| meta::name(other) != meta::name(class));
+    match other.filter(|_| is_true(class, "/globalDefault")) {
+        Some(other) => {
+            let name = meta::name(&other);
+            let why = format!("PriorityClass {name} is already marked as default. Only one default can exist");
+            Err(ApiError::forbidden(&PRIORITY_CLASS, meta::name(class), why))
+        }
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,32 @@
+//! Prevents users from granting RBAC permissions that they do not have.
+
+use api::kinds::read::text;
+use serde_json::Value;
+
+use crate::{request::Request, state::ServerState, status::ApiError};
+
+/// Nobody grants what he does not hold: the check of a role or binding that is written.
+///
+/// # Errors
+/// 403, or 404 where a binding names a role that is not there.
+pub(crate) fn escalation(
+    shared: &ServerState,
+    request: &Request,
+    new: &Value,
+    old: Option<&Value>,
+) -> Result<(), ApiError> {
+    let kind = request.target.kind;
+    if kind.group != auth::rbac::GROUP {
+        return Ok(());
+    }
+    let checked = shared.rules.with(|index, all| match kind.kind {
+        "Role" | "ClusterRole" => auth::rbac::check_role(index, all, &request.user, new, old),
+        _ => auth::rbac::check_binding(index, all, &request.user, new, old),
+    });
+    checked.map_err(|error| match error {
+        auth::rbac::EscalationError::Forbidden(why) => ApiError::forbidden(kind, text(new, "/metadata/name"), why),
+        missing @ auth::rbac::EscalationError::NoRole { .. } => {
+            api::status::Status::failure(404, "NotFound", missing.to_string(), None).into()
+        }
+    })
+}

@@ -1,0 +1,28 @@
+//! Writes a status condition if it has changed.
+
+use std::sync::Arc;
+
+use api::{
+    condition,
+    kinds::{Kind, read::text},
+    meta,
+};
+use auth::User;
+use serde_json::Value;
+use tracing::debug;
+
+use crate::{client::Client, state::ServerState};
+
+/// Sets a condition of an object, where it is another.
+pub(crate) async fn tell(shared: &Arc<ServerState>, kind: &'static Kind, one: &mut Value, told: Value) {
+    let known = condition::of(one, text(&told, "/type")).map(|known| (&known["status"], &known["reason"]));
+    if known == Some((&told["status"], &told["reason"])) {
+        return;
+    }
+    condition::set_in(one, told, clock::now());
+    let client = Client::new(shared.clone()).of(User::new("system:apiserver", &["system:masters"]), "mesh");
+    // Another server may have been first; then the next look finds it so.
+    if let Err(error) = client.update(kind, "status", one).await {
+        debug!(%error, name = meta::name(one), "a condition was not written down");
+    }
+}

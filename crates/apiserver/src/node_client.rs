@@ -1,0 +1,4 @@
+//! The interfaces through which the API server calls nodes. The node process implements them.
+
+pub mod kubelet;
+pub mod monitoring;

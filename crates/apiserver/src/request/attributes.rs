@@ -1,0 +1,24 @@
+//! The authorization attributes of a resource request.
+
+use auth::Attributes;
+
+use super::{
+    User,
+    route::{Target, Verb},
+};
+use crate::http::query::Query;
+
+/// What a request on this asks for; a method that means nothing here has no verb.
+pub(crate) fn attributes<'a>(
+    user: &'a User,
+    verb: Option<Verb>,
+    target: &'a Target,
+    query: &'a Query,
+) -> Attributes<'a> {
+    let verb = verb.map_or("", Verb::as_str);
+    let (kind, selector) = (target.kind, |name| query.get(name).unwrap_or_default());
+    let asked = Attributes::resource(user, verb, kind.group, kind.plural, &target.namespace, &target.name);
+    let subresource = target.sub.map_or("", |sub| sub.name);
+    let asked = Attributes { version: kind.version, subresource, ..asked };
+    asked.selecting(selector("fieldSelector"), selector("labelSelector"))
+}

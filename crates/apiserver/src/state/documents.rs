@@ -1,0 +1,101 @@
+//! Cached OpenAPI and aggregated discovery documents.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, OnceLock},
+};
+
+use api::{catalog::Catalog, kinds::Kind};
+use api_types::openapi::{self, Protobuf};
+use bytes::Bytes;
+use http::header;
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use crate::{
+    http::accept::{Encoding, ranges},
+    request::head::Head,
+    response::{hash, render},
+    status::ApiError,
+    version::GIT_VERSION,
+};
+
+/// A document in both forms, under the hash of the first.
+#[derive(Debug)]
+pub(crate) struct Document {
+    pub(crate) path: String,
+    pub(crate) json: Bytes,
+    pub(crate) hash: String,
+    /// Made when somebody asks for it: few do, and the documents of some operators have megabytes.
+    protobuf: OnceLock<Bytes>,
+}
+
+impl PartialEq for Document {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.path, &self.hash) == (&other.path, &other.hash)
+    }
+}
+
+impl Document {
+    pub(crate) fn new(path: String, document: &Value) -> Self {
+        let json = render::encode(Encoding::Json, document);
+        Self { path, hash: hash(&json), json, protobuf: OnceLock::new() }
+    }
+
+    fn protobuf(&self, protobuf: Protobuf) -> &Bytes {
+        let encode = || (protobuf.encode)(&serde_json::from_slice(&self.json).unwrap_or_default()).into();
+        self.protobuf.get_or_init(encode)
+    }
+
+    /// In the form that the client takes; the `Content-Type` goes with it.
+    pub(crate) fn form(&self, head: &Head, protobuf: Protobuf) -> Result<(&'static str, &Bytes), ApiError> {
+        let json = ("application/json", &self.json);
+        let Some(accept) = head.text(header::ACCEPT).filter(|accept| !accept.is_empty()) else { return Ok(json) };
+        let taken = ranges(accept).into_iter().find_map(|range| match range.encoding() {
+            Some(Encoding::Json) => Some(json),
+            _ => protobuf.accepted.contains(&range.media.as_str()).then(|| (protobuf.media, self.protobuf(protobuf))),
+        });
+        taken.ok_or_else(ApiError::not_acceptable)
+    }
+}
+
+/// The document of each group version, kept while its kinds stay as they are.
+#[derive(Debug, Default)]
+pub(crate) struct Pieces(Mutex<HashMap<(&'static str, &'static str), Piece>>);
+
+/// Kinds, and the document about them.
+type Piece = (Vec<&'static Kind>, Arc<Document>);
+
+impl Pieces {
+    /// All of them, by group and version.
+    pub(crate) fn of(&self, catalog: &Catalog) -> Vec<Arc<Document>> {
+        let mut kinds: BTreeMap<_, Vec<&'static Kind>> = BTreeMap::new();
+        catalog.kinds().for_each(|kind| kinds.entry((kind.group, kind.version)).or_default().push(kind));
+        let mut known = self.0.lock();
+        known.retain(|place, _| kinds.contains_key(place));
+        let document = |(place, kinds): ((&'static str, &'static str), Vec<&'static Kind>)| {
+            let same =
+                |one: &Piece| one.0.len() == kinds.len() && one.0.iter().zip(&kinds).all(|(a, b)| std::ptr::eq(*a, *b));
+            if let Some((_, document)) = known.get(&place).filter(|one| same(one)) {
+                return document.clone();
+            }
+            let served: Vec<_> = kinds.iter().map(|kind| openapi::Resource::from(*kind)).collect();
+            let path = openapi::path(place.0, place.1);
+            let document = Arc::new(Document::new(path, &openapi::v3(&served, GIT_VERSION)));
+            known.insert(place, (kinds, document.clone()));
+            document
+        };
+        kinds.into_iter().map(document).collect()
+    }
+}
+
+/// The one document of all kinds, and its compressed forms.
+#[derive(Debug, Default)]
+pub(crate) struct Whole {
+    pub(crate) document: OnceLock<Document>,
+    pub(crate) zipped: [OnceLock<Bytes>; 2],
+}
+
+/// `/api` and `/apis` in the aggregated form, in both versions, each with its tag.
+#[derive(Debug)]
+pub(crate) struct Aggregated(pub(crate) [(Bytes, String); 4]);

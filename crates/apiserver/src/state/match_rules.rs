@@ -1,0 +1,38 @@
+//! The parsed match rules of an admission webhook or policy.
+
+use api::{
+    kinds::read::{items, text},
+    selector::Labels,
+};
+use serde_json::Value;
+
+/// See the file's head.
+#[derive(Debug)]
+pub(crate) struct Matching {
+    /// Whether only the versions that its rules name are meant.
+    pub(crate) exact: bool,
+    pub(crate) rules: Vec<Value>,
+    pub(crate) excluded: Vec<Value>,
+    pub(crate) namespaces: Labels,
+    pub(crate) objects: Labels,
+}
+
+impl Matching {
+    /// Reads `rules` (or `resourceRules` and `excludeResourceRules`), `namespaceSelector` and `objectSelector`.
+    pub(crate) fn read(of: &Value) -> Self {
+        let labels = |field: &str| {
+            let written = of.get(field).filter(|selector| selector.as_object().is_some_and(|all| !all.is_empty()));
+            written.map_or_else(Labels::default, |written| {
+                Labels::from_object(written).unwrap_or_else(|_| Labels::nothing())
+            })
+        };
+        let rules = [items(of, "/rules"), items(of, "/resourceRules")].concat();
+        Self {
+            exact: text(of, "/matchPolicy") == "Exact",
+            rules,
+            excluded: items(of, "/excludeResourceRules").to_vec(),
+            namespaces: labels("namespaceSelector"),
+            objects: labels("objectSelector"),
+        }
+    }
+}

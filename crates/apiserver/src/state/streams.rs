@@ -1,0 +1,45 @@
+//! The limit on open streams, and the kubelet client that serves them.
+
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::{node_client::kubelet::Kubelets, status::ApiError};
+
+/// Streams open at once: each takes some 100 KiB when busy.
+const STREAMS_MAX: usize = 2048;
+
+/// What streams share.
+pub struct Streams {
+    kubelets: OnceLock<Arc<dyn Kubelets>>,
+    pub(crate) places: Arc<Semaphore>,
+}
+
+impl std::fmt::Debug for Streams {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Streams({} places free)", self.places.available_permits())
+    }
+}
+
+impl Default for Streams {
+    fn default() -> Self {
+        Self { kubelets: OnceLock::new(), places: Arc::new(Semaphore::new(STREAMS_MAX)) }
+    }
+}
+
+impl Streams {
+    /// From now on nodes are reached so; the first call counts.
+    pub(crate) fn reach(&self, kubelets: Arc<dyn Kubelets>) {
+        let _ = self.kubelets.set(kubelets);
+    }
+
+    /// A place for one more.
+    pub(crate) fn place(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        Arc::clone(&self.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())
+    }
+
+    pub(crate) fn kubelets(&self) -> Result<Arc<dyn Kubelets>, ApiError> {
+        let missing = || ApiError::unavailable("error dialing backend: this API server reaches no nodes");
+        self.kubelets.get().cloned().ok_or_else(missing)
+    }
+}
