@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 /// What runs in the data plane's process, beside libraries.
 const SOURCES: &[&str] = &[
     "src/dataplane",
-    "../net/src/announce",
-    "../net/src/dataplane",
-    "../net/src/overlay",
-    "../net/src/policies",
-    "../net/src/services",
+    "src/dns.rs",
+    "src/proxy",
+    "../net/pod/src/announce",
+    "../net/pod/src/dataplane",
+    "../net/pod/src/overlay",
+    "../net/pod/src/policies",
+    "../net/pod/src/services",
     "../dns/src",
     // It writes what the data plane reads.
     "../crates/network-policy/src",
@@ -34,10 +36,13 @@ fn main() {
 /// What only tests build: no reason to replace a running data plane.
 const TESTS: &[&str] = &["tests", "tests.rs", "fuzz.rs"];
 
-/// All files below a folder that run, in order; none where there is no such folder.
-fn files(folder: &Path) -> BTreeSet<PathBuf> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let entries = entries.filter(|entry| !TESTS.iter().any(|name| entry.file_name() == *name));
-    let below = |path: PathBuf| if path.is_dir() { files(&path) } else { BTreeSet::from([path]) };
-    entries.flat_map(|entry| below(entry.path())).collect()
+/// Returns the non-test files at or below `path`, in order.
+fn files(path: &Path) -> BTreeSet<PathBuf> {
+    if path.is_file() {
+        return BTreeSet::from([path.to_owned()]);
+    }
+    // A source that was moved must fail the build. Otherwise its changes would no longer replace the data plane.
+    let entries = std::fs::read_dir(path).unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()));
+    let entries = entries.flatten().filter(|entry| !TESTS.iter().any(|name| entry.file_name() == *name));
+    entries.flat_map(|entry| files(&entry.path())).collect()
 }

@@ -1,5 +1,7 @@
 //! Runs this node's API server while the node is a voter. Who accepts its clients says `api_port.rs`.
 
+pub(crate) mod api_port;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,18 +12,18 @@ use apiserver::ApiServer;
 use auth::certificate::Revoked;
 use futures::future::BoxFuture;
 use membership::{Member, Role, member, trust};
-use net::ca::San;
-use net::pipe::{AcceptStream, PipeStream};
-use net::{KeyFingerprint, NodeId};
+use net_cluster::ca::San;
+use net_cluster::pipe::{AcceptStream, PipeStream};
+use net_cluster::{KeyFingerprint, NodeId};
 use parking_lot::Mutex;
 use store::View;
 use tracing::info;
 
 use crate::context::{Context, Serving};
-use crate::records::Archives;
-use crate::secrets::{CERTIFICATE_VALIDITY, Secrets};
-use crate::streams::Nodes;
-use crate::{cluster_key, metrics};
+use crate::kubelet::streams::Nodes;
+use crate::monitoring::records::Archives;
+use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets};
+use crate::{monitoring::metrics, pki::cluster_key};
 use supervisor::{Error, Next, Rules, Work};
 
 /// Looked at although nothing was heard.

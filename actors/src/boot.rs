@@ -6,23 +6,24 @@ use std::sync::atomic::AtomicBool;
 
 use membership::features;
 use membership::token::TokenRecord;
-use net::seal::SealKey;
-use net::token::CaHash;
-use net::{Endpoint, EndpointConfig, Identity, PeerTable, Token};
+use net_cluster::seal::SealKey;
+use net_cluster::token::CaHash;
+use net_cluster::{Endpoint, EndpointConfig, Identity, PeerTable, Token};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use wal::{Disk, FileDisk, KeyRing};
 
-use crate::chaos::SlowDisk;
-use crate::cluster_key;
+use crate::boot::chaos::SlowDisk;
+use crate::boot::outdated::OUTDATED;
 use crate::config::Config;
 use crate::context::Context;
-use crate::feed::Feed;
+use crate::context::feed::Feed;
+use crate::context::local::Local;
 use crate::home::{DISK_KEY, DISK_KEY_ID, FEED, Home, HomeError, MEMBERSHIP, Membership, note::Note};
-use crate::outdated::OUTDATED;
-use crate::streams::Local;
+use crate::pki::cluster_key;
 use kubelet_agent::pulled::{self, Pulled};
 
+pub(crate) mod chaos;
 mod containers;
 mod damaged_log;
 mod error;
@@ -30,6 +31,7 @@ pub(crate) mod former_node;
 mod found;
 mod join;
 pub(crate) mod log_place;
+pub mod outdated;
 pub(crate) mod vacant;
 
 pub(crate) use containers::open as runtime;
@@ -79,7 +81,7 @@ pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, StartErro
 /// Everything up to a running agreement.
 pub(crate) async fn boot(config: Config, entrance: Entrance) -> Result<Booted, StartError> {
     log_place::check(config.log_dir.as_deref())?;
-    let socket = net::bind(config.listen, "--listen")?;
+    let socket = net_cluster::bind(config.listen, "--listen")?;
     if matches!(entrance, Entrance::Join { replace: true, .. }) {
         former_node::archive(&config.data_dir)
             .map_err(|source| HomeError::Io { path: config.data_dir.clone(), source })?;
@@ -108,7 +110,7 @@ pub(crate) async fn boot(config: Config, entrance: Entrance) -> Result<Booted, S
 }
 
 fn same_cluster(config: &Config, known: &Membership, token: &Token) -> Result<(), StartError> {
-    let ours = net::key::of_certificate(&known.authority).map(|key| CaHash::of(&key));
+    let ours = net_cluster::key::of_certificate(&known.authority).map(|key| CaHash::of(&key));
     if ours == Some(token.ca) {
         return Ok(());
     }
@@ -183,7 +185,7 @@ async fn assemble(
         started => started?,
     };
     if let Some(feed) = &feed {
-        crate::peers::report_role(&raft, feed);
+        crate::membership::peers::report_role(&raft, feed);
     }
     Ok(Context {
         config,

@@ -1,6 +1,8 @@
 //! Settings of one node: what an operator may put into the configuration file, the environment or flags.
 //! All is checked by [`Config::check`] before anything binds.
 
+pub mod machine;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -9,7 +11,7 @@ use ipnet::IpNet;
 use membership::VoterPreference;
 use serde::{Deserialize, Serialize};
 
-use crate::machine::Machine;
+use crate::config::machine::Machine;
 
 /// Smallest and largest prefix of one node's IPv4 pod range: 2 to 32,766 pods.
 const NODE_PREFIXES: std::ops::RangeInclusive<u8> = 17..=30;

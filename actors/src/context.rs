@@ -1,26 +1,43 @@
 //! What the actors of one node share. Main type: [`Context`].
 
+pub mod counts;
+pub mod events;
+pub mod feed;
+pub mod local;
+pub mod silence;
+pub(crate) mod threads;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use membership::{Role, member};
-use net::seal::SealKey;
-use net::{Endpoint, Identity, NodeId, PeerTable};
+use net_cluster::seal::SealKey;
+use net_cluster::{Endpoint, Identity, NodeId, PeerTable};
 use routing::gateway::Judge;
 use runtime::ContainerRuntime;
 use store::{Command, Freshness, Guard, Op, Outcome, RequestId, Storage, View};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use self::counts::Counts;
+use self::feed::Feed;
+use self::silence::Liveness;
 use crate::config::Config;
-use crate::counts::Counts;
-use crate::feed::Feed;
 use crate::home::Home;
-use crate::routes::Published;
-use crate::silence::Liveness;
+use imbl::OrdMap;
 use kubelet_agent::pulled::Pulled;
+use net_pod::dataplane::wire::ObjectRef;
+
+/// Wishes, each with the revision at which its Secret was last written, if it is there.
+pub(crate) type Wanted = BTreeMap<routing::Name, (routing::acme::Wish, Option<store::Revision>)>;
+
+/// What this node and its pods used.
+pub(crate) type Figures = Arc<parking_lot::Mutex<history::Store>>;
+
+/// Objects for the data plane, JSON each. Two states of it are compared where they differ only.
+pub type Published = OrdMap<ObjectRef, Arc<[u8]>>;
 
 /// What the actors of one node share: the node's faces to disk, network and agreement.
 pub struct Context {
@@ -60,15 +77,15 @@ pub struct Context {
     /// What a voter makes of Gateways and their routes.
     pub judge: watch::Sender<Judge>,
     /// Certificates that are to be had from an authority, as a voter reads it.
-    pub(crate) wanted: watch::Sender<Arc<crate::acme::Wanted>>,
+    pub(crate) wanted: watch::Sender<Arc<Wanted>>,
     /// Who runs this node's containers; none where it runs no pods. It need not answer yet.
     pub runtime: Option<Arc<dyn ContainerRuntime>>,
     /// How this node's images came.
     pub pulled: Arc<Pulled>,
     /// What this node and its pods used; none where it runs no pods.
-    pub(crate) figures: OnceLock<crate::records::Figures>,
+    pub(crate) figures: OnceLock<Figures>,
     /// Logs, commands and ports of this node's pods.
-    pub streams: Arc<crate::streams::Local>,
+    pub streams: Arc<local::Local>,
 }
 
 impl std::fmt::Debug for Context {

@@ -13,9 +13,14 @@ use crate::context::Context;
 use supervisor::ActorSystem;
 use supervisor::{Handle, Rules};
 
+pub(crate) mod acme;
+pub(crate) mod autoscaler;
+pub(crate) mod certificate_requests;
+pub mod event_expiry;
 mod execute;
 mod facts;
 mod feed;
+pub mod local_volumes;
 mod resync;
 mod run;
 pub(crate) mod snapshot;

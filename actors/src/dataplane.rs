@@ -5,23 +5,17 @@
 //! over a socket, remembers what it was told, and works on alone while there is none: [`process`]. The control
 //! process starts it where none runs ([`launch`]) and feeds it ([`feeder`]).
 
-mod announcer;
+mod actors;
 mod api_keeper;
-mod dns;
 pub mod feeder;
-mod health;
 mod host_ports;
-mod ingress;
-mod knowledge;
+pub mod inspect;
 pub mod launch;
 pub mod memory;
-mod overlay;
-mod policies;
 pub(crate) mod policy_source;
 pub mod process;
 mod relay;
 mod server;
-mod services;
 mod settings;
 mod successor;
 mod takeover;
@@ -38,10 +32,4 @@ pub use settings::Settings;
 #[must_use]
 pub fn build() -> &'static str {
     std::hint::black_box(concat!(env!("CARGO_PKG_VERSION"), "-", env!("DATAPLANE_BUILD")))
-}
-
-/// An error and what caused it.
-fn words(error: &(dyn std::error::Error + 'static)) -> String {
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

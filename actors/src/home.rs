@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use net::peers::{Peer, Removed};
+use net_cluster::peers::{Peer, Removed};
 use serde::{Deserialize, Serialize};
 use wal::KeyId;
 

@@ -1,5 +1,9 @@
 //! Gives this node's kubelet what it needs of the node. Main functions: [`start`]; [`check`] comes before anything is changed.
 
+pub mod images;
+pub(crate) mod node_port;
+pub mod streams;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,22 +12,22 @@ use kubelet_agent::node_object::{Cloud, Registration};
 /// Where logind is told how long it may be kept waiting.
 pub use kubelet_agent::shutdown::OVERRIDE as LOGIND;
 use kubelet_agent::{Membership, Running, Setup};
-use net::NodeId;
-use net::pod::is_spoken;
+use net_cluster::NodeId;
+use net_pod::pod::is_spoken;
 use node_api::{Api, Members};
 use supervisor::ActorSystem;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::info;
 
-use crate::api_access::{self, Monitored};
 use crate::boot::{self, StartError};
 use crate::config::Config;
 use crate::context::Context;
-use crate::feed::{Feed, dns_addresses};
+use crate::context::feed::{Feed, dns_addresses};
 use crate::home::DISK_KEY;
-use crate::images::PeerImages;
-use crate::{node_port, records};
+use crate::kubelet::images::PeerImages;
+use crate::membership::api_access::{self, Monitored};
+use crate::monitoring::records;
 
 /// How long containerd may take to answer at the start.
 const RUNTIME_PATIENCE: Duration = Duration::from_secs(10);
@@ -136,7 +140,8 @@ fn membership(context: &Context, feed: &Feed) -> Option<Membership> {
     let member = feed.member(context.id())?;
     let cluster = feed.cluster.as_ref()?;
     // Not the recorded ones: a pod that starts before the record is updated would keep the old `status.hostIP`.
-    let known = crate::addresses::current(context, feed)?.control.iter().map(|address| address.ip()).collect();
+    let known =
+        crate::membership::addresses::current(context, feed)?.control.iter().map(|address| address.ip()).collect();
     let registration = Registration {
         id: member.id.to_string(),
         labels: member.labels.clone(),

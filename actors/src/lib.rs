@@ -1,59 +1,26 @@
-//! What a node does by itself: supervised actors, one file each, and the node that wires them.
+//! The actors that every node runs, and the code that starts them.
+//!
+//! The six parts of the design are [`store`], [`scheduler`], [`controllers`], [`kubelet`], [`proxy`] and `dns`. They run
+//! in two processes: the control process ([`node`]) and the data plane ([`dataplane`]). Each process lists its actors in
+//! a table in its `actors` module. Actors of the control process share a [`context::Context`].
 
-mod acme;
-mod addresses;
 pub mod api;
-mod api_access;
-mod api_port;
-mod audit;
-mod autoscaler;
-pub mod backup;
 pub mod boot;
-mod certificate;
-mod certificate_requests;
-mod chaos;
-mod cluster_key;
 pub mod config;
 pub mod context;
 pub mod controllers;
-pub mod counts;
 pub mod dataplane;
-pub mod drain;
-pub mod echo;
-pub mod event_expiry;
-pub mod events;
-pub mod feed;
-mod heartbeats;
+mod dns;
+mod errors;
 pub mod home;
-pub mod images;
-pub mod inspect;
-pub mod joining;
 pub mod kubelet;
-pub mod liveness;
-pub mod local_volumes;
-pub mod machine;
-pub mod metrics;
+pub mod membership;
+pub mod monitoring;
 pub mod node;
-mod node_port;
-pub mod outdated;
-pub mod peers;
-mod records;
-pub mod recover;
-pub mod removal;
-pub mod restore;
-pub mod revocation;
-pub mod rotation;
-pub mod routes;
-pub mod rpc;
+pub mod pki;
+pub mod proxy;
 pub mod scheduler;
-mod secret_tokens;
-pub mod secrets;
-pub mod sign_in;
-pub mod silence;
-pub mod streams;
-mod threads;
-pub mod upgrade;
-pub mod voters;
+pub mod store;
 
 pub use config::Config;
 pub use consensus::{MembershipError, Status as Group};

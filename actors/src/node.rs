@@ -1,12 +1,15 @@
 //! One node from start to stop: founds, joins or resumes, then starts the actors. Main type: [`Node`].
 
+mod actors;
+pub mod rpc;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use net::Protocol;
-use net::gossip::{Gossip, GossipConfig};
-use net::pipe::{PipeListener, PipeServer};
+use net_cluster::Protocol;
+use net_cluster::gossip::{Gossip, GossipConfig};
+use net_cluster::pipe::{PipeListener, PipeServer};
 use parking_lot::Mutex;
 use store::{Scope, Storage};
 use tokio::sync::watch;
@@ -14,19 +17,18 @@ use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
-use crate::api_port::ApiPort;
+use self::actors::Trigger;
+use crate::api::api_port::ApiPort;
+use crate::boot::chaos;
 use crate::boot::{self, Booted};
 use crate::config::Config;
 use crate::context::Context;
-use crate::joining::Admission;
-use crate::rpc::Rpc;
-use crate::threads::urgent;
-use crate::{
-    acme, api, audit, autoscaler,
-    certificate_requests::{self, CertificateRequests},
-    chaos, controllers, dataplane, drain, event_expiry, heartbeats, kubelet, liveness, metrics, peers, records, routes,
-    scheduler, secret_tokens, voters,
-};
+use crate::context::threads::urgent;
+use crate::membership::joining::Admission;
+use crate::membership::{drain, heartbeats, liveness};
+use crate::monitoring::{metrics, records};
+use crate::node::rpc::Rpc;
+use crate::{api, controllers, kubelet};
 use supervisor::ActorSystem;
 use supervisor::{Handle, Observation};
 
@@ -78,63 +80,39 @@ impl Node {
         node.tasks.get_mut().spawn_on(heartbeats::send(node.context.clone(), words.clone()), &urgent());
         let follow = liveness::follow(node.context.clone(), node.gossip.live(), node.gossip.heard(), words);
         node.tasks.get_mut().spawn(follow);
-        node.tasks.get_mut().spawn(crate::addresses::run(node.context.clone()));
+        node.tasks.get_mut().spawn(crate::membership::addresses::run(node.context.clone()));
         node.start_actors(system);
         node.serve();
         Ok(node)
     }
 
     fn start_actors(&mut self, system: &ActorSystem) {
-        let (context, live) = (self.context.clone(), self.context.liveness.live());
-        let peers = system.host(peers::rules(), move || peers::Peers::new(context.clone()));
-        let context = self.context.clone();
-        let api = system.host(api::rules(), move || api::Api::new(context.clone()));
-        let (context, heard) = (self.context.clone(), live.clone());
-        let voters = system.host(voters::RULES, move || voters::Voters::new(context.clone(), heard.clone()));
-        let (context, queues) = (self.context.clone(), self.controllers.clone());
-        let feed =
-            system.host(controllers::feed_rules(), move || controllers::Feed::new(context.clone(), queues.clone()));
-        let context = self.context.clone();
-        let scheduler = system.host(scheduler::rules(), move || scheduler::Scheduler::new(context.clone()));
-        let context = self.context.clone();
-        let audit = system.host(audit::RULES, move || audit::Audit::new(context.clone()));
-        let context = self.context.clone();
-        let events = system.host(event_expiry::rules(), move || event_expiry::EventExpiry::new(context.clone()));
-        let (context, queues) = (self.context.clone(), self.controllers.clone());
-        let routes = system.host(routes::rules(), move || routes::Routes::new(context.clone(), queues.clone()));
-        let context = self.context.clone();
-        let acme = system.host(acme::rules(), move || acme::Acme::new(context.clone()));
-        let context = self.context.clone();
-        let tokens = system.host(secret_tokens::RULES, move || secret_tokens::SecretTokens::new(context.clone()));
-        let context = self.context.clone();
-        let requests = system.host(certificate_requests::rules(), move || CertificateRequests(context.clone()));
-        let context = self.context.clone();
-        let autoscaler = system.host(autoscaler::rules(), move || autoscaler::Autoscaler::new(context.clone()));
-        let admission = Admission { context: self.context.clone(), turn: Default::default() };
-        self.context.endpoint.admit(Arc::new(admission));
-        self.actors = vec![peers, api, voters.clone(), feed, scheduler, audit, events, tokens, requests.clone()];
-        self.actors.extend([autoscaler.clone(), routes, acme.clone()]);
-        let tasks = self.tasks.get_mut();
-        self.kubelet = kubelet::start(system, &self.context, tasks);
+        let (context, tasks) = (&self.context, self.tasks.get_mut());
+        let parts = actors::Parts { system, context, queues: &self.controllers };
+        let started: Vec<_> = actors::ACTORS.iter().map(|actor| ((actor.start)(&parts), actor.wakes_on)).collect();
+        self.actors = started.iter().map(|(handle, _)| handle.clone()).collect();
+        context.endpoint.admit(Arc::new(Admission { context: context.clone(), turn: Default::default() }));
+        self.kubelet = kubelet::start(system, context, tasks);
         if let Some(kubelet) = &self.kubelet {
-            let (context, api) = (self.context.clone(), kubelet::api(&self.context));
-            let kubelet = kubelet.context.clone();
-            let feeder = move || dataplane::Feeder::new(context.clone(), &api, kubelet.clone());
-            self.actors.push(system.host(dataplane::feeder::rules(), feeder));
+            self.actors.push(actors::start_feeder(&parts, kubelet));
         }
-        for scope in crate::feed::feed_scopes() {
-            tasks.spawn(refresh_on_state(self.context.clone(), scope, self.actors.clone()));
+        for scope in crate::context::feed::feed_scopes() {
+            tasks.spawn(refresh_on_state(context.clone(), scope, self.actors.clone()));
         }
-        let asked = certificate_requests::scope();
-        tasks.spawn(refresh_on_state(self.context.clone(), asked, vec![requests]));
-        tasks.spawn(refresh_on_state(self.context.clone(), autoscaler::scope(), vec![autoscaler]));
-        tasks.spawn(refresh_on_state(self.context.clone(), acme::scope(), vec![acme.clone()]));
-        tasks.spawn(refresh_on(self.context.wanted.subscribe(), vec![acme]));
-        tasks.spawn(refresh_on(self.context.raft.leadership(), self.actors.clone()));
-        tasks.spawn(refresh_on(self.context.cluster_key.subscribe(), self.actors.clone()));
-        tasks.spawn(records::keep_events(self.context.clone()));
-        tasks.spawn(metrics::count(self.context.clone(), live.clone()));
-        tasks.spawn(refresh_on(live, vec![voters]));
+        tasks.spawn(refresh_on(context.raft.leadership(), self.actors.clone()));
+        tasks.spawn(refresh_on(context.cluster_key.subscribe(), self.actors.clone()));
+        for (handle, triggers) in started {
+            for trigger in triggers {
+                let actors = vec![handle.clone()];
+                match trigger {
+                    Trigger::Store(scope) => tasks.spawn(refresh_on_state(context.clone(), scope(), actors)),
+                    Trigger::AcmeRequests => tasks.spawn(refresh_on(context.wanted.subscribe(), actors)),
+                    Trigger::Liveness => tasks.spawn(refresh_on(context.liveness.live(), actors)),
+                };
+            }
+        }
+        tasks.spawn(records::keep_events(context.clone()));
+        tasks.spawn(metrics::count(context.clone(), context.liveness.live()));
         if let Some(hooks) = self.context.config.chaos_hooks.clone() {
             tasks.spawn(chaos::follow_clock(hooks));
         }
@@ -147,7 +125,7 @@ impl Node {
         let name_of = move |id| members.load().get(id).map(|peer| peer.name.clone());
         let asked = node_api::Server::new(Arc::new(local), Arc::new(name_of));
         let (context, heard) = (self.context.clone(), self.gossip.heard());
-        let teller = crate::feed::Teller::default();
+        let teller = crate::membership::teller::Teller::default();
         self.tasks.lock().spawn(teller.clone().follow(context.clone()));
         let rpc = Rpc { context, heard, teller, api: asked, agreement: raft.rpc_service() };
         endpoint.serve(Protocol::Raft, raft.raft_service());
@@ -169,7 +147,7 @@ impl Node {
     }
 
     /// Who is heard of.
-    pub fn live(&self) -> watch::Receiver<std::collections::BTreeSet<net::NodeId>> {
+    pub fn live(&self) -> watch::Receiver<std::collections::BTreeSet<net_cluster::NodeId>> {
         self.context.liveness.live()
     }
 

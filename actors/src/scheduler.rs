@@ -67,7 +67,7 @@ impl Scheduler {
         if !runs {
             info!(term, "pods are scheduled here");
             let mut task = JoinSet::new();
-            task.spawn_on(schedule(self.context.clone(), term), &crate::threads::bulk());
+            task.spawn_on(schedule(self.context.clone(), term), &crate::context::threads::bulk());
             *running = Some((term, task));
         }
     }

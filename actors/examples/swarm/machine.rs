@@ -6,13 +6,13 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 
+use actors::config::machine::Machine;
 use actors::dataplane::build;
-use actors::machine::Machine;
 use anyhow::Result;
 use futures::future::BoxFuture;
 use kubelet_agent::network::Network;
-use net::Attachment;
-use net::dataplane::socket::{DataplaneListener, Server};
+use net_pod::Attachment;
+use net_pod::dataplane::socket::{DataplaneListener, Server};
 use parking_lot::Mutex;
 use runtime::{ImageConfig, MemoryRuntime};
 use tokio::sync::watch;

@@ -18,7 +18,7 @@ use std::time::Instant;
 use actors::{Config, Entrance, Node};
 use anyhow::{Context, Result, bail};
 use membership::VoterPreference;
-use net::Token;
+use net_cluster::Token;
 use supervisor::ActorSystem;
 use tokio::runtime::Runtime;
 

@@ -4,7 +4,7 @@
 //! like a node whose disk was rolled back.
 
 use membership::Role;
-use net::NodeId;
+use net_cluster::NodeId;
 use tracing::error;
 
 use super::{StartError, log_place};

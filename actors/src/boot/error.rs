@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::log_place::LogPlaceError;
 use crate::config::ConfigError;
 use crate::home::HomeError;
-use crate::secrets::SecretsError;
+use crate::pki::secrets::SecretsError;
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
@@ -22,7 +22,7 @@ pub enum StartError {
     LogPlace(#[from] LogPlaceError),
     /// The node's identity cannot be used.
     #[error(transparent)]
-    Identity(#[from] net::IdentityError),
+    Identity(#[from] net_cluster::IdentityError),
     /// The host's name is no node name.
     #[error("the host's name {0:?} cannot name a node; choose a name with --name")]
     Name(String),
@@ -94,7 +94,7 @@ pub enum StartError {
     },
     /// The control port.
     #[error(transparent)]
-    Bind(#[from] net::BindError),
+    Bind(#[from] net_cluster::BindError),
     /// The API port.
     #[error("cannot listen on {address} ({source}); is another mesh running? choose another with --api-listen")]
     Listen {
@@ -105,16 +105,16 @@ pub enum StartError {
     },
     /// The control endpoint.
     #[error(transparent)]
-    Endpoint(#[from] net::EndpointError),
+    Endpoint(#[from] net_cluster::EndpointError),
     /// The cluster did not admit it.
     #[error(transparent)]
-    Join(#[from] net::JoinError),
+    Join(#[from] net_cluster::JoinError),
     /// The cluster's secrets.
     #[error(transparent)]
     Secrets(#[from] SecretsError),
     /// A certificate could not be made.
     #[error(transparent)]
-    Certificate(#[from] net::ca::CaError),
+    Certificate(#[from] net_cluster::ca::CaError),
     /// The log or the agreement.
     #[error(transparent)]
     Agreement(#[from] consensus::StartError),

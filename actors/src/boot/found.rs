@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use membership::token::DEFAULT_TTL_SECONDS;
 use membership::{Cluster, Member, Role, features, keys, member};
-use net::ca::Profile;
-use net::seal::SealKey;
-use net::{Identity, PeerTable, Token};
+use net_cluster::ca::Profile;
+use net_cluster::seal::SealKey;
+use net_cluster::{Identity, PeerTable, Token};
 use tokio::time::timeout;
 
 use super::{Booted, Origin, StartError, assemble, node_name, token_record, vacant};
 use crate::config::Config;
 use crate::context::{Context, request_id, unix_now};
 use crate::home::{CLUSTER_KEY, Home, MEMBERSHIP_VERSION, Membership, note::Note};
-use crate::joining::peer;
-use crate::secrets::Secrets;
+use crate::membership::joining::peer;
+use crate::pki::secrets::Secrets;
 
 /// How long a new cluster of one may take to elect its only member and store its founding.
 const FOUNDING_LIMIT: Duration = Duration::from_secs(30);
@@ -36,7 +36,8 @@ pub(super) async fn found(
     home.save_key(CLUSTER_KEY, &key.to_bytes())?;
     let first = first_member(&config, &identity, &cluster, &name);
     let profile = Profile::Node { cluster: cluster.id.clone(), id: identity.id(), name: name.clone() };
-    let certificate = secrets.node.issue_for(&profile, identity.key(), clock::system(), net::ca::CA_VALIDITY)?;
+    let certificate =
+        secrets.node.issue_for(&profile, identity.key(), clock::system(), net_cluster::ca::CA_VALIDITY)?;
     let known = Membership {
         version: MEMBERSHIP_VERSION,
         cluster: cluster.id.clone(),

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use net::wire::{JoinAnswer, JoinRefusal, JoinRequest};
-use net::{Identity, JoinError, Token};
+use net_cluster::wire::{JoinAnswer, JoinRefusal, JoinRequest};
+use net_cluster::{Identity, JoinError, Token};
 use tracing::info;
 
 use super::{StartError, known_level, node_name};
@@ -28,7 +28,7 @@ pub(super) async fn join(
     let name = node_name(config)?;
     let request = JoinRequest { replace, ..request(config, token, &name) };
     info!(?addresses, "joining");
-    let answer = net::join(identity, token, addresses, request, clock::system(), JOIN_PATIENCE).await?;
+    let answer = net_cluster::join(identity, token, addresses, request, clock::system(), JOIN_PATIENCE).await?;
     known_level(answer.feature_level)?;
     info!(cluster = %answer.cluster, already = answer.already, "joined");
     Ok(membership(answer, name))
@@ -44,7 +44,7 @@ pub(super) async fn again(
 ) -> Result<Membership, StartError> {
     let cluster = Some(known.cluster.clone());
     let request = JoinRequest { cluster, ..request(config, token, &known.name) };
-    match net::join(identity, token, addresses, request, clock::system(), AGAIN_PATIENCE).await {
+    match net_cluster::join(identity, token, addresses, request, clock::system(), AGAIN_PATIENCE).await {
         Ok(answer) => Ok(membership(answer, known.name)),
         Err(refusal @ JoinError::Refused(JoinRefusal::Removed(_) | JoinRefusal::OtherCluster { .. })) => {
             Err(refusal.into())

@@ -9,7 +9,7 @@ use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::local_volumes;
+use crate::controllers::local_volumes;
 use node_api::events::{self, Recorder};
 
 /// Writes of one plan under way at once: they share commits, and leave room for other writers.

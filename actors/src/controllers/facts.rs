@@ -12,8 +12,8 @@ use store::{Event, Freshness, Revision, Scope, Storage, View};
 
 use super::Queues;
 use crate::context::Context;
-use crate::feed::dns_addresses;
-use crate::secrets::Secrets;
+use crate::context::feed::dns_addresses;
+use crate::pki::secrets::Secrets;
 use supervisor::Error;
 
 /// The facts as this node knows them. What is not known yet is empty: keys come again when it is.

@@ -59,7 +59,7 @@ impl Feed {
         if !fed {
             info!(term, "controllers run here");
             let mut task = JoinSet::new();
-            task.spawn_on(feed(self.context.clone(), self.queues.clone()), &crate::threads::bulk());
+            task.spawn_on(feed(self.context.clone(), self.queues.clone()), &crate::context::threads::bulk());
             *feeding = Some((term, task));
         }
     }

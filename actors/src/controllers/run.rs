@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::execute::{self, Executor, Failure};
 use super::snapshot::{Decoded, Snapshot};
 use crate::context::Context;
-use crate::events::Leader;
+use crate::context::events::Leader;
 use node_api::events::Recorder;
 use supervisor::{Error, Next, Work};
 
@@ -166,6 +166,6 @@ impl Work for Runner {
     }
 
     fn runtime(&self) -> Option<tokio::runtime::Handle> {
-        self.context.leading().map(|_| crate::threads::bulk())
+        self.context.leading().map(|_| crate::context::threads::bulk())
     }
 }

@@ -12,11 +12,11 @@ use futures::future::BoxFuture;
 use kubelet_agent::KubeletContext;
 use kubelet_agent::events::Recorder;
 use membership::{Member, NodeId};
-use net::dataplane::socket::{LinkOrders, LinkReports};
-use net::dataplane::wire::ObjectRef;
-use net::dataplane::{NodeFacts, ObjectKind, Order, PeerFacts, Report};
-use net::pod::{is_spoken, packet_size};
-use net::services::Pools;
+use net_pod::dataplane::socket::{LinkOrders, LinkReports};
+use net_pod::dataplane::wire::ObjectRef;
+use net_pod::dataplane::{NodeFacts, ObjectKind, Order, PeerFacts, Report};
+use net_pod::pod::{is_spoken, packet_size};
+use net_pod::services::Pools;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -27,8 +27,8 @@ use super::launch::LaunchError;
 use super::policy_source::PolicySource;
 use super::{Settings, launch};
 use crate::context::Context;
-use crate::feed::{Feed, dns_addresses};
-use crate::routes::{Published, changes};
+use crate::context::feed::{Feed, dns_addresses};
+use crate::{context::Published, proxy::routes::changes};
 use node_api::informer::{Changes, Key};
 use node_api::{Api, Face, Informer, Object};
 use supervisor::{Error, Next, Rules, Work};
@@ -106,7 +106,7 @@ impl Feeder {
 
     /// A person hears once of what keeps failing.
     fn tell_trouble(&self, error: Option<&LaunchError>) {
-        let words = error.map(|error| crate::dataplane::words(error));
+        let words = error.map(|error| crate::errors::words(error));
         let news = std::mem::replace(&mut *self.trouble.lock(), words.clone()) != words;
         if let (true, Some(error)) = (news, words) {
             warn!(error, "there is no data plane: pods of other nodes and Services are not reached, trying on");

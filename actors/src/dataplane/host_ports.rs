@@ -2,7 +2,7 @@
 
 use api::kinds::read::{is_true, items, text};
 use api::meta;
-use net::services::{HostPort, HostPorts, Protocol};
+use net_pod::services::{HostPort, HostPorts, Protocol};
 use serde_json::Value;
 
 /// Of a pod that runs; `None` where it wants nothing. One that has the node's own network has no addresses here: nothing leads to it, and

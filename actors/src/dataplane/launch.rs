@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use net::dataplane::{Link, LinkError, Order, connect};
+use net_pod::dataplane::{Link, LinkError, Order, connect};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};

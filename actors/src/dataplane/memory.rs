@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use net::dataplane::{KeptFile, NodeFacts};
+use net_pod::dataplane::{KeptFile, NodeFacts};
 use parking_lot::Mutex;
 
-use super::knowledge::Knowledge;
 use crate::home::{DISK_KEY, Home};
+use crate::proxy::knowledge::Knowledge;
 use supervisor::{Error, Next, Rules, Work};
 
 /// Least time between two writes: a rollout changes slices many times a second.

@@ -12,15 +12,15 @@ use std::time::Duration;
 use ::api::kinds::{namespace::NAMESPACE, network_policy::NETWORK_POLICY, pod::POD};
 use ::api::meta;
 use kubelet_agent::KubeletContext;
-use net::dataplane::wire::ObjectRef;
-use net::dataplane::{ObjectKind, Order};
+use net_pod::dataplane::wire::ObjectRef;
+use net_pod::dataplane::{ObjectKind, Order};
 use network_policy::{About, Change, Compiler, NamedPort, Pod, Protocol};
 use node_api::{Api, Changes, Face, Informer, Key};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::routes::Published;
+use crate::context::Published;
 
 /// Where policies look for the cluster's DNS, and the labels that they select it by: by custom, those of its pods. Here every node
 /// answers itself, and this stands for all of them.
@@ -301,7 +301,7 @@ pub(crate) fn cluster_dns(addresses: &[IpAddr]) -> (Key, Pod) {
 
 #[cfg(test)]
 mod tests {
-    use net::policies::{Member, PodRules};
+    use net_pod::policies::{Member, PodRules};
     use serde_json::json;
 
     use super::*;

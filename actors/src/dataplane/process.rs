@@ -5,25 +5,25 @@ use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
-use net::dataplane::{DataplaneListener, HandoverListener, Kept, handover};
-use net::overlay::Carriage;
+use net_pod::dataplane::{DataplaneListener, HandoverListener, Kept, handover};
+use net_pod::overlay::Carriage;
 use nix::fcntl::Flock;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use super::api_keeper::ApiKeeper;
-use super::dns::Dns;
-use super::ingress::Ingress;
-use super::knowledge::Knowledge;
 use super::launch::SUPERVISED;
-use super::memory::{self, Memory};
-use super::overlay::Tunnels;
-use super::policies::Policies;
+use super::memory;
 use super::server::{End, Server};
-use super::services::Services;
 use super::settings::{ProcessError, Settings};
-use super::{dns, ingress, overlay, policies, services, takeover};
+use super::{actors, takeover};
+use crate::dns::Dns;
+use crate::proxy::ingress::Ingress;
+use crate::proxy::knowledge::Knowledge;
+use crate::proxy::overlay::Tunnels;
+use crate::proxy::policies::Policies;
+use crate::proxy::services::Services;
 use supervisor::ActorSystem;
 use supervisor::Handle;
 
@@ -66,9 +66,10 @@ impl Process {
         mark(&settings, by_node)?;
         info!(remembered = knowledge.node().is_some(), build = super::build(), "the data plane starts");
         let tunnels = Arc::new(Tunnels::new(knowledge.clone(), settings.data_dir.clone(), carriage));
-        let mut actors = start_actors(system, &knowledge, &settings, &tunnels, dns);
-        let shared = ingress.clone();
-        actors.push(system.host(ingress::rules(), move || shared.clone()));
+        let parts =
+            actors::Parts { knowledge: knowledge.clone(), data_dir: settings.data_dir.clone(), tunnels, dns, ingress };
+        let actors: Vec<_> = actors::ACTORS.iter().map(|start| start(system, parts.clone())).collect();
+        let actors::Parts { tunnels, ingress, .. } = parts;
         let (end, ended) = watch::channel(None);
         let server = Arc::new(Server { knowledge: knowledge.clone(), end });
         let (api, handover) = (Arc::new(ApiKeeper::default()), HandoverListener::open(&settings.state_dir)?);
@@ -123,7 +124,7 @@ impl Process {
         }
         self.tasks.shutdown().await;
         // What is gone already is as good.
-        for socket in [net::dataplane::socket::SOCKET, handover::SOCKET] {
+        for socket in [net_pod::dataplane::socket::SOCKET, handover::SOCKET] {
             let _ = std::fs::remove_file(self.settings.state_dir.join(socket));
         }
         info!(removed, "the data plane ended");
@@ -140,25 +141,6 @@ fn remembered(settings: &Settings) -> Option<Kept> {
         warn!(%error, "what was remembered cannot be read; waiting to be told");
         None
     })
-}
-
-fn start_actors(
-    system: &ActorSystem,
-    knowledge: &Arc<Knowledge>,
-    settings: &Settings,
-    tunnels: &Arc<Tunnels>,
-    dns: Arc<Dns>,
-) -> Vec<Handle<()>> {
-    let known = knowledge.clone();
-    let services = system.host(services::rules(), move || Services::new(known.clone()));
-    let known = knowledge.clone();
-    let policies = system.host(policies::rules(), move || Policies::new(known.clone()));
-    let shared = tunnels.clone();
-    let overlay = system.host(overlay::rules(), move || shared.clone());
-    let dns = system.host(dns::rules(), move || dns.clone());
-    let (known, data_dir) = (knowledge.clone(), settings.data_dir.clone());
-    let memory = system.host(memory::rules(), move || Memory::new(known.clone(), data_dir.clone()));
-    vec![policies, services, overlay, dns, memory]
 }
 
 fn mark(settings: &Settings, by_node: bool) -> Result<(), ProcessError> {

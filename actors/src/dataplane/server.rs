@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use net::NodeId;
-use net::dataplane::socket::{Orders, Reports, Server as Connection};
-use net::dataplane::wire::ObjectRef;
-use net::dataplane::{DataplaneListener, LinkError, ObjectKind, Order, Report};
-use net::overlay::PathState;
+use net_cluster::NodeId;
+use net_pod::dataplane::socket::{Orders, Reports, Server as Connection};
+use net_pod::dataplane::wire::ObjectRef;
+use net_pod::dataplane::{DataplaneListener, LinkError, ObjectKind, Order, Report};
+use net_pod::overlay::PathState;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{debug, info};
 
 use super::build;
-use super::knowledge::Knowledge;
+use crate::proxy::knowledge::Knowledge;
 
 /// Connections at once: one feeds, commands ask.
 const CONNECTIONS_LIMIT: usize = 16;

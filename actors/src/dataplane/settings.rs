@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use net::dataplane::LinkError;
+use net_pod::dataplane::LinkError;
 
 use super::launch::LaunchError;
 

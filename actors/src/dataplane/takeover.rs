@@ -7,16 +7,17 @@ use std::fs::{DirBuilder, File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 
-use net::dataplane::{Link, connect};
+use net_pod::dataplane::{Link, connect};
 use nix::fcntl::{Flock, FlockArg};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::dns::Dns;
-use super::ingress::Ingress;
+use super::build;
 use super::launch::{self, LOOK_PERIOD, PATIENCE};
 use super::settings::{ProcessError, Settings};
-use super::{build, words};
+use crate::dns::Dns;
+use crate::errors::words;
+use crate::proxy::ingress::Ingress;
 
 /// Name of the lock in the state directory: one data plane a node.
 const LOCK: &str = "dataplane.lock";

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::NodeId;
-use net::dataplane::wire::ObjectRef;
-use net::dataplane::{DataplaneListener, Link, ObjectKind, Order, PeerFacts, Report, connect};
-use net::overlay::PathState;
+use net_cluster::NodeId;
+use net_pod::dataplane::wire::ObjectRef;
+use net_pod::dataplane::{DataplaneListener, Link, ObjectKind, Order, PeerFacts, Report, connect};
+use net_pod::overlay::PathState;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::knowledge::{Follower, Knowledge};
 use super::memory::{self, Memory};
 use super::server::{End, Server};
 use super::{build, launch};
 use crate::home::{DISK_KEY, Home};
+use crate::proxy::knowledge::{Follower, Knowledge};
 use supervisor::{Next, Work};
 
 /// No event in these tests takes nearly so long, but for a loaded machine.
@@ -45,7 +45,7 @@ impl Fixture {
     }
 
     /// Waits until all orders so far were taken up.
-    async fn settled(&self, link: &mut Link) -> net::dataplane::Status {
+    async fn settled(&self, link: &mut Link) -> net_pod::dataplane::Status {
         match link.ask(Order::Observe).await.unwrap() {
             Report::Status(status) => status,
             other => panic!("{other:?}"),
@@ -106,7 +106,7 @@ async fn whoever_feeds_hears_which_nodes_are_reached() {
     let fixture = Fixture::start();
     let mut link = fixture.link().await;
     assert!(!fixture.settled(&mut link).await.fed);
-    let node = net::dataplane::NodeFacts {
+    let node = net_pod::dataplane::NodeFacts {
         id: NodeId(1),
         name: "n1".into(),
         zone: String::new(),
@@ -158,7 +158,7 @@ async fn who_asks_it_to_end_says_what_becomes_of_the_kernels_part() {
         let process = async {
             assert_eq!(*end.wait_for(Option::is_some).await.unwrap(), Some(expect));
             _server.shutdown().await;
-            std::fs::remove_file(dir.path().join(net::dataplane::socket::SOCKET)).unwrap();
+            std::fs::remove_file(dir.path().join(net_pod::dataplane::socket::SOCKET)).unwrap();
         };
         let asked = launch::end(link, dir.path(), remove);
         let (_, asked) = timeout(PATIENCE, async { tokio::join!(process, asked) }).await.unwrap();
@@ -171,7 +171,7 @@ async fn peers_that_changed_are_told_alone() {
     let peer = |id: u8, name: &str| PeerFacts {
         id: NodeId(id.into()),
         name: name.into(),
-        key: net::KeyFingerprint([id; 32]),
+        key: net_cluster::KeyFingerprint([id; 32]),
         addresses: Vec::new(),
         pod_ranges: Vec::new(),
     };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use net::{NodeId, Role};
+use net_cluster::{NodeId, Role};
 
 use super::Home;
 

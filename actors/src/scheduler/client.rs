@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tracing::debug;
 
 use crate::context::Context;
-use crate::events::Leader;
+use crate::context::events::Leader;
 use node_api::events::{self, Event, Recorder};
 use supervisor::Error;
 

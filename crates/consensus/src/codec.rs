@@ -3,7 +3,7 @@
 //! A reader refuses versions it does not know, trailing bytes, and lengths past [`net::channel::FRAME_LIMIT`].
 
 use bytes::Bytes;
-use net::channel::FRAME_LIMIT;
+use net_cluster::channel::FRAME_LIMIT;
 use serde::{Serialize, de::DeserializeOwned};
 
 /// The version written. All versions ever written stay readable, see [`crate::wire`].

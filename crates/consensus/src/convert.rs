@@ -6,7 +6,7 @@ use openraft::{
     vote::RaftLeaderId,
 };
 
-use net::NodeId;
+use net_cluster::NodeId;
 
 use crate::{
     types::{Entry, LogId, Membership, Proposal, SnapshotMeta, StoredMembership, TypeConfig, Vote},

@@ -7,7 +7,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use net::{NodeId, Protocol};
+use net_cluster::{NodeId, Protocol};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver, errors::Fatal, metrics::RaftServerMetrics};
 use rand::RngExt;
 use tokio::time::{Instant, sleep};

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use net::NodeId;
+use net_cluster::NodeId;
 use openraft::{ServerState, async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics};
 use tokio::sync::watch;
 

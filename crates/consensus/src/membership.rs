@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use net::NodeId;
+use net_cluster::NodeId;
 use openraft::{
     ChangeMembers,
     async_runtime::watch::WatchReceiver,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use net::{Dial, NodeId, Serve};
+use net_cluster::{Dial, NodeId, Serve};
 use openraft::{async_runtime::watch::WatchReceiver, errors::Fatal};
 use parking_lot::Mutex;
 use store::State;

@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, thread, time::Duration};
 
-use net::{NodeId, Protocol};
+use net_cluster::{NodeId, Protocol};
 use tokio::sync::watch;
 
 use crate::node::Inner;

@@ -6,7 +6,7 @@
 use std::{future::Future, io, sync::Arc, time::Duration};
 
 use futures::{FutureExt, Stream, StreamExt, stream};
-use net::{Channel, ChannelError, Dial, DialError, Method, NodeId, Protocol, calls};
+use net_cluster::{Channel, ChannelError, Dial, DialError, Method, NodeId, Protocol, calls};
 use openraft::{
     EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     alias::SnapshotOf,

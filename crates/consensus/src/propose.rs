@@ -7,7 +7,7 @@
 use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
-use net::{NodeId, Protocol, calls};
+use net_cluster::{NodeId, Protocol, calls};
 use openraft::errors::{ClientWriteError, RaftError};
 use store::{Command, Outcome, WriteError};
 use tokio::time::{Instant, timeout, timeout_at};

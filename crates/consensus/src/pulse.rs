@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use net::NodeId;
+use net_cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

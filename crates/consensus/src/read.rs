@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use net::{NodeId, Protocol, calls};
+use net_cluster::{NodeId, Protocol, calls};
 use openraft::{
     errors::{LinearizableReadError, RaftError},
     raft::linearizable_read::LinearizerOption,

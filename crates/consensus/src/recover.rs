@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeSet, io};
 
-use net::NodeId;
+use net_cluster::NodeId;
 use store::{Command, Incarnation, Outcome, RECOVERY_JUMP, ReadError, Snapshot, State};
 use wal::{Log, Record};
 

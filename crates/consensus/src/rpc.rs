@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use net::{Caller, Channel, ChannelError, Method, NodeId, Serve, calls};
+use net_cluster::{Caller, Channel, ChannelError, Method, NodeId, Serve, calls};
 use tracing::debug;
 
 use crate::{

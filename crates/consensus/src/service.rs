@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, future::BoxFuture};
-use net::{Caller, Channel, ChannelError, Method, NodeId, Role, Serve, calls, channel};
+use net_cluster::{Caller, Channel, ChannelError, Method, NodeId, Role, Serve, calls, channel};
 use openraft::{alias::SnapshotOf, async_runtime::watch::WatchReceiver, raft::AppendEntriesRequest};
 use serde::Serialize;
 use tokio::time::timeout;

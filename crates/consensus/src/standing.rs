@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 
-use net::NodeId;
+use net_cluster::NodeId;
 use parking_lot::Mutex;
 use tracing::warn;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use net::{NodeId, Protocol, calls};
+use net_cluster::{NodeId, Protocol, calls};
 use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::{

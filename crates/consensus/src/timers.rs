@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use net::NodeId;
+use net_cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

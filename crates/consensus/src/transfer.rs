@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use net::{Channel, NodeId};
+use net_cluster::{Channel, NodeId};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, ReadBuf},

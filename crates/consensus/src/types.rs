@@ -6,7 +6,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use net::NodeId;
+use net_cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::Runtime;

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use net::NodeId;
+use net_cluster::NodeId;
 use openraft::{
     Instant as _,
     async_runtime::watch::WatchReceiver,

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use futures::future::BoxFuture;
-use net::pod::{Attachment, PodNetwork};
+use net_pod::pod::{Attachment, PodNetwork};
 use tokio::sync::watch;
 
 /// Attaches pods. Every request may be repeated.

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use kubelet::image::repository;
 use kubelet::model::Pod;
 use kubelet::observed::{Image, Reference, References};
-use net::seal::SealKey;
+use net_cluster::seal::SealKey;
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use runtime::{Credentials, PullSecrets};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::kinds::{pod::POD, service::SERVICE, service_account::SERVICE_ACCOUNT};
 use kubelet::observed::NodeFacts;
-use net::seal::SealKey;
+use net_cluster::seal::SealKey;
 use parking_lot::RwLock;
 use runtime::{ContainerRuntime, ImageConfig, MemoryRuntime, Program};
 use serde_json::json;

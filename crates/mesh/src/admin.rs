@@ -100,14 +100,14 @@ pub(crate) enum Request {
     /// Ask this node's pods to go, once.
     Drain {
         /// What may be lost.
-        options: actors::drain::Options,
+        options: actors::membership::drain::Options,
     },
     /// Ask the pods of another member to go, once.
     DrainMember {
         /// Its name.
         node: String,
         /// What may be lost.
-        options: actors::drain::Options,
+        options: actors::membership::drain::Options,
     },
     /// Let pods come to a member again.
     Uncordon {

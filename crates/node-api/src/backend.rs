@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use api::kinds::Kind;
-use apiserver::pipeline::Items;
-use apiserver::route::Verb;
-use apiserver::verbs::watch::{Change, Feed as ApiFeed};
+use apiserver::request::Items;
+use apiserver::request::route::Verb;
+use apiserver::request::{Change, ChangeStream};
 use apiserver::{ApiError, Client, object};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
-use net::calls::{API_CALL, API_WATCH};
-use net::{Channel, Dial, Method, NodeId, Protocol};
+use net_cluster::calls::{API_CALL, API_WATCH};
+use net_cluster::{Channel, Dial, Method, NodeId, Protocol};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use tracing::debug;
@@ -192,7 +192,7 @@ pub(super) struct LocalFeed {
     kind: &'static Kind,
     face: Face,
     /// Until it has ended.
-    feed: Option<Box<ApiFeed>>,
+    feed: Option<Box<dyn ChangeStream>>,
 }
 
 impl LocalFeed {

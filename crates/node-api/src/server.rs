@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use api::kinds::endpoint_slice::ENDPOINT_SLICE;
 use apiserver::ApiError;
-use apiserver::verbs::watch::Change;
+use apiserver::request::Change;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use net::calls::{API_CALL, API_WATCH};
-use net::{Caller, Channel, Method, NodeId};
+use net_cluster::calls::{API_CALL, API_WATCH};
+use net_cluster::{Caller, Channel, Method, NodeId};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tracing::debug;

@@ -5,7 +5,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use consensus::{Media, Notes, SeededBug, Simulated, Syncing};
-use net::NodeId;
+use net_cluster::NodeId;
 use parking_lot::Mutex;
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 use tokio::{

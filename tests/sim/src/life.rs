@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use consensus::{Config, Follower, Node, Status};
-use net::NodeId;
+use net_cluster::NodeId;
 use store::{Freshness, Storage};
 use tokio::time::sleep;
 

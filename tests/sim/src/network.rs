@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use net::{Caller, Channel, Dial, DialError, Method, NodeId, Protocol, Role, Serve};
+use net_cluster::{Caller, Channel, Dial, DialError, Method, NodeId, Protocol, Role, Serve};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

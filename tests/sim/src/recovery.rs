@@ -11,7 +11,7 @@ use std::{
 };
 
 use consensus::{Recorded, RecoverError, found_anew};
-use net::NodeId;
+use net_cluster::NodeId;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use store::{Command, Incarnation, RequestId, Revision, View};
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use net::NodeId;
+use net_cluster::NodeId;
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::sync::mpsc;

@@ -9,7 +9,7 @@ use std::{
 
 use consensus::Node;
 use futures::FutureExt;
-use net::NodeId;
+use net_cluster::NodeId;
 use parking_lot::Mutex;
 use rand::{SeedableRng, rngs::StdRng};
 use store::View;

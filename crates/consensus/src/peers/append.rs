@@ -4,7 +4,7 @@
 use std::{collections::VecDeque, pin::pin, sync::Arc};
 
 use futures::{Stream, StreamExt};
-use net::{NodeId, channel};
+use net_cluster::{NodeId, channel};
 use openraft::{
     errors::RPCError,
     raft::{AppendEntriesRequest, StreamAppendResult},

@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use consensus::{Config, Media, Node, Simulated, Syncing};
-use net::NodeId;
+use net_cluster::NodeId;
 use store::{Body, Command, Freshness, Guard, Op, Outcome, Refusal, RequestId, Storage};
 use switchboard::Switchboard;
 use tokio::runtime::{Handle, RuntimeFlavor};

@@ -1,6 +1,6 @@
 //! What pods refer to, while no voter answers; and pull secrets.
 
-use net::seal::SealKey;
+use net_cluster::seal::SealKey;
 use serde_json::json;
 
 use super::*;

@@ -25,7 +25,7 @@ impl Steps<'_> {
     }
 
     /// Gives the pod a network, which belongs to its own users where it has them: so they may change its settings.
-    pub(super) async fn attach_network(&self) -> Result<net::pod::Attachment, Failure> {
+    pub(super) async fn attach_network(&self) -> Result<net_pod::pod::Attachment, Failure> {
         let (network, uid) = (self.network()?, &self.worker.uid);
         let Some(users) = self.users().await? else { return Ok(network.attach(uid, None).await?) };
         let held = self.kubelet.runtime.own_network(&users).await?;

@@ -140,9 +140,7 @@ mod tests {
 
     #[test]
     fn all_that_is_kept_is_the_groups_and_nothing_outside() {
-        if !nix::unistd::geteuid().is_root() {
-            return eprintln!("skipped: giving files away needs root");
-        }
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root to change the owner of files");
         let dir = tempfile::tempdir().unwrap();
         let (root, marker, outside) = (dir.path().join("v/pvc"), dir.path().join("marker"), dir.path().join("outside"));
         prepare(&root, &marker, true, false, None).unwrap();

@@ -95,9 +95,7 @@ mod tests {
 
     #[test]
     fn what_was_found_stays_pinned_whatever_its_path_leads_to() {
-        if !nix::unistd::geteuid().is_root() {
-            return eprintln!("skipped: mounts need root");
-        }
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root to mount file systems");
         let dir = tempfile::tempdir().unwrap();
         let (pod, root, outside) = (dir.path().join("pod"), dir.path().join("volume"), dir.path().join("outside"));
         let at = |name: &str| pod.join(PINS).join("v/c").join(name);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use actors::Node;
 use actors::context::Context;
-use actors::secrets::Secrets;
+use actors::pki::secrets::Secrets;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};

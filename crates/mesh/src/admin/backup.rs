@@ -1,9 +1,9 @@
 //! The node's side of `mesh backup`: the archive's bytes in frames, an empty one at the end. See `actors::backup`.
 
 use actors::Node;
-use actors::backup::Backup;
+use actors::store::backup::Backup;
 use anyhow::{Result, anyhow};
-use net::Channel;
+use net_cluster::Channel;
 use tokio::sync::mpsc;
 use tracing::info;
 

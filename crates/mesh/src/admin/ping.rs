@@ -4,10 +4,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use actors::context::Context;
-use actors::echo;
+use actors::membership::echo;
 use anyhow::{Result, anyhow, bail};
 use membership::Member;
-use net::pod::overlay_address;
+use net_pod::pod::overlay_address;
 use serde::{Deserialize, Serialize};
 
 /// What came back from a member.
@@ -60,7 +60,7 @@ pub(crate) async fn sound(context: &Context, member: &Member, limit: Duration) -
     let pods_address = member.pod_addresses.first().copied().zip(inner).filter(|_| context.config.pods);
     let through_tunnel = async {
         let (_, inner) = pods_address?;
-        let asked = tokio::task::spawn_blocking(move || net::icmp::echo(inner, limit));
+        let asked = tokio::task::spawn_blocking(move || net_cluster::icmp::echo(inner, limit));
         Some(match asked.await {
             Ok(Ok(took)) => Ok(micros(took)),
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::TimedOut => Err("no answer".into()),

@@ -1,7 +1,7 @@
 //! The node's side of `mesh pod-range`.
 
 use actors::context::Context;
-use actors::feed::Feed;
+use actors::context::feed::Feed;
 use anyhow::{Result, anyhow};
 use ipnet::IpNet;
 use membership::{member, ranges};

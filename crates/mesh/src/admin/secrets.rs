@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use actors::context::Context;
-use actors::secrets::Secrets;
+use actors::pki::secrets::Secrets;
 use anyhow::{Result, anyhow, bail};
 use membership::{Role, member};
-use net::seal::SealKey;
+use net_cluster::seal::SealKey;
 use tokio::time::timeout;
 
 /// How long a voter may take to get the cluster key that was replaced while it was down.

@@ -10,12 +10,12 @@ use std::time::Duration;
 use actors::Node;
 use actors::context::Context;
 use actors::home::note::Note;
-use actors::removal;
-use actors::secrets::Holder;
-use actors::upgrade;
+use actors::membership::removal;
+use actors::membership::upgrade;
+use actors::pki::secrets::Holder;
 use anyhow::{Context as _, Result, anyhow, bail};
 use membership::Role;
-use net::{Channel, Dial, Protocol};
+use net_cluster::{Channel, Dial, Protocol};
 use serde_json::{Value, json};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
@@ -137,7 +137,7 @@ async fn decide(node: &Node, request: Request) -> Result<Value> {
             Ok(serde_json::to_value(upgrade::drain(context, member, options).await?)?)
         }
         Request::Uncordon { node: member } => Ok(upgrade::uncordon(context, &member).await?),
-        Request::Members => Ok(serde_json::to_value(upgrade::members(node).await?)?),
+        Request::Members => Ok(serde_json::to_value(upgrade::members(node.context()).await?)?),
         Request::Down => {
             let state_dir = std::path::absolute(&context.config.state_dir)?;
             let down = Down { name: context.name.clone(), pid: std::process::id(), state_dir };
@@ -149,7 +149,7 @@ async fn decide(node: &Node, request: Request) -> Result<Value> {
             Ok(serde_json::to_value(ping::ping(context, &node, Duration::from_millis(limit_millis)).await?)?)
         }
         Request::Inspect { from, to, protocol } => {
-            let inspected = actors::inspect::inspect(context, &from, &to, &protocol).await;
+            let inspected = actors::dataplane::inspect::inspect(context, &from, &to, &protocol).await;
             Ok(serde_json::to_value(inspected.map_err(|error| anyhow!("{error}"))?)?)
         }
         Request::ImportImages { path } => images::import(context, &path).await,
@@ -165,7 +165,7 @@ async fn decide(node: &Node, request: Request) -> Result<Value> {
 }
 
 /// The members that would be left without this node: at least one.
-fn others(context: &Context) -> Result<Vec<Arc<net::Peer>>> {
+fn others(context: &Context) -> Result<Vec<Arc<net_cluster::Peer>>> {
     let peers = context.peers.load();
     let others: Vec<_> = peers.iter().filter(|peer| peer.id != context.id()).cloned().collect();
     if others.is_empty() {
@@ -219,8 +219,8 @@ async fn leave(context: &Context) -> Result<Value> {
     Err(last.context("this node has not left the cluster"))
 }
 
-async fn ask_to_leave(context: &Context, voter: net::NodeId) -> Result<()> {
-    let mut channel = context.endpoint.open(voter, Protocol::Rpc, net::calls::LEAVE).await?;
+async fn ask_to_leave(context: &Context, voter: net_cluster::NodeId) -> Result<()> {
+    let mut channel = context.endpoint.open(voter, Protocol::Rpc, net_cluster::calls::LEAVE).await?;
     channel.send(b"").await?;
     channel.finish().await?;
     match channel.receive().await? {

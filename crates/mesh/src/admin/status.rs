@@ -7,7 +7,7 @@ use actors::Node;
 use actors::context::Context;
 use anyhow::{Result, anyhow};
 use membership::{NodeId, Role, features, member};
-use net::dataplane::{Order, Report};
+use net_pod::dataplane::{Order, Report};
 use serde::{Deserialize, Serialize};
 use store::Storage;
 use supervisor::Observation;
@@ -83,7 +83,7 @@ pub(crate) struct MemberStatus {
 #[serde(rename_all = "camelCase")]
 pub(crate) enum DataplaneStatus {
     /// It runs.
-    Up(net::dataplane::Status),
+    Up(net_pod::dataplane::Status),
     /// It does not answer, in words.
     Down(String),
 }
@@ -180,7 +180,7 @@ async fn containerd_down(context: &Context) -> Option<String> {
 async fn dataplane(context: &Context) -> Option<DataplaneStatus> {
     let config = context.config.pods.then_some(&context.config)?;
     let asked = async {
-        let mut link = net::dataplane::connect(&config.state_dir, actors::dataplane::build()).await?;
+        let mut link = net_pod::dataplane::connect(&config.state_dir, actors::dataplane::build()).await?;
         link.ask(Order::Observe).await
     };
     Some(match asked.await {

@@ -5,7 +5,7 @@ use actors::context::{Context, unix_now};
 use anyhow::{Result, anyhow, bail, ensure};
 use membership::token::TokenRecord;
 use membership::{features, keys, member, token};
-use net::Token;
+use net_cluster::Token;
 use serde_json::{Value, json};
 use store::{Guard, Op};
 
@@ -21,7 +21,7 @@ pub(super) async fn create(context: &Context, ttl_seconds: i64, once: bool, work
     );
     let known = context.home.membership()?;
     ensure!(
-        known.and_then(|known| net::key::of_certificate(&known.authority)) == Some(secrets.node.fingerprint()),
+        known.and_then(|known| net_cluster::key::of_certificate(&known.authority)) == Some(secrets.node.fingerprint()),
         "the authority of nodes was replaced, and this node is getting its new certificate: run this again in a moment"
     );
     let token = Token::create(&secrets.node.fingerprint(), &mut rand::rng());

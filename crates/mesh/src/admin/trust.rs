@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use actors::context::Context;
-use actors::secrets::{CERTIFICATE_VALIDITY, Holder};
-use actors::{revocation, rotation, sign_in};
+use actors::pki::secrets::{CERTIFICATE_VALIDITY, Holder};
+use actors::pki::{revocation, rotation, sign_in};
 use anyhow::{Result, anyhow, ensure};
 use membership::{Member, Role};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use actors::Node;
 use actors::context::{Context, unix_now};
-use actors::secrets::Secrets;
+use actors::pki::secrets::Secrets;
 use anyhow::{Result, bail, ensure};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -109,7 +109,7 @@ async fn certificates(context: &Context) -> Vec<(String, i64)> {
     let view = context.view().await.ok();
     let mut found = Vec::new();
     let mut add =
-        |name: &str, der: &[u8]| found.extend(net::key::end_of_certificate(der).map(|end| (name.into(), end)));
+        |name: &str, der: &[u8]| found.extend(net_cluster::key::end_of_certificate(der).map(|end| (name.into(), end)));
     if let Ok(Some(known)) = context.home.membership() {
         add("this node's", &known.certificate);
         add("the nodes' authority", &known.authority);

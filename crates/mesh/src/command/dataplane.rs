@@ -2,7 +2,7 @@
 
 use actors::dataplane::{Process, Settings};
 use anyhow::Result;
-use net::overlay::Carriage;
+use net_pod::overlay::Carriage;
 use supervisor::ActorSystem;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::debug;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use actors::dataplane::{build, launch};
 use anyhow::{Result, bail};
-use net::dataplane::{LinkError, connect};
+use net_pod::dataplane::{LinkError, connect};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

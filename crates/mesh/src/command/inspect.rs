@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use actors::inspect::Inspected;
+use actors::dataplane::inspect::Inspected;
 use anyhow::{Result, bail};
 use clap::Args;
 

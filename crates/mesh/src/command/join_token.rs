@@ -10,7 +10,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use net::Token;
+use net_cluster::Token;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use tracing::warn;
 

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::io::{BufRead, IsTerminal, Write as _};
 
-use actors::recover::Survivor;
+use actors::store::recover::Survivor;
 use anyhow::{Result, bail, ensure};
 use serde_json::json;
 

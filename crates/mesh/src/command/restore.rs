@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use actors::restore::Restore;
+use actors::store::restore::Restore;
 use anyhow::{Context, Result};
 use indicatif::{HumanBytes, HumanDuration};
 use serde_json::json;

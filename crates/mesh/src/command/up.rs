@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use actors::{Config, Entrance, Node, outdated};
+use actors::{Config, Entrance, Node, boot::outdated};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use nix::unistd::{AccessFlags, access};
 use supervisor::ActorSystem;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use actors::upgrade::MemberState;
+use actors::membership::upgrade::MemberState;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use membership::Role;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use actors::restore;
+use actors::store::restore;
 use anyhow::{Context, Result};
 use indicatif::{HumanBytes, HumanDuration};
 use serde_json::json;

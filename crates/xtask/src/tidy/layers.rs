@@ -52,7 +52,8 @@ const OURS: &[(&str, &[&str])] = &[
     ("wal", &[]),
     ("base2histogram", &[]),
     ("membership", &["store"]),
-    ("net", &["clock", "membership"]),
+    ("net-cluster", &["clock", "membership"]),
+    ("net-pod", &["clock", "membership", "net-cluster"]),
     ("auth", &["api"]),
     ("clock", &[]),
     ("heap", &[]),
@@ -69,7 +70,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("promql", &["api"]),
     ("state-metrics", &["api"]),
     ("dns", &["api"]),
-    ("consensus", &["clock", "store", "wal", "net", "membership"]),
+    ("consensus", &["clock", "store", "wal", "net-cluster", "membership"]),
     (
         "apiserver",
         &[
@@ -87,10 +88,22 @@ const OURS: &[(&str, &[&str])] = &[
         ],
     ),
     ("supervisor", &[]),
-    ("node-api", &["api", "apiserver", "auth", "clock", "net", "store", "supervisor"]),
+    ("node-api", &["api", "apiserver", "auth", "clock", "net-cluster", "store", "supervisor"]),
     (
         "kubelet-agent",
-        &["api", "apiserver", "clock", "kubelet", "logs", "net", "node-api", "runtime", "supervisor", "unverified"],
+        &[
+            "api",
+            "apiserver",
+            "clock",
+            "kubelet",
+            "logs",
+            "net-pod",
+            "net-cluster",
+            "node-api",
+            "runtime",
+            "supervisor",
+            "unverified",
+        ],
     ),
     ("actors", &["*"]),
     ("mesh", &["*"]),
@@ -111,8 +124,8 @@ const OURS: &[(&str, &[&str])] = &[
 const OWNERS: &[(&str, &[&str])] = &[
     ("actix", &["supervisor"]),
     ("actix-rt", &["supervisor"]),
-    ("quinn", &["net"]),
-    ("chitchat", &["net"]),
+    ("quinn", &["net-cluster", "net-pod"]),
+    ("chitchat", &["net-cluster"]),
     ("openraft", &["consensus"]),
     ("k8s-openapi", &["api-types", "kube-rs"]),
     ("schemars", &["api-types"]),
@@ -264,12 +277,12 @@ mod tests {
     fn layers_hold() {
         check(&[("apiserver", "store", None), ("mesh", "apiserver", None), ("store", "membership", Some("dev"))], &[]);
         check(&[("store", "api", None)], &["store uses api"]);
-        check(&[("apiserver", "net", None)], &["apiserver uses net"]);
+        check(&[("apiserver", "net-cluster", None)], &["apiserver uses net-cluster"]);
     }
 
     #[test]
     fn frameworks_have_one_owner_also_in_tests() {
-        check(&[("supervisor", "actix", None), ("net", "quinn", None)], &[]);
+        check(&[("supervisor", "actix", None), ("net-cluster", "quinn", None)], &[]);
         check(&[("mesh", "actix", Some("dev"))], &["mesh names actix, which is supervisor's"]);
     }
 
@@ -278,7 +291,7 @@ mod tests {
         check(&[("store", "rand", None)], &["store names rand"]);
         check(&[("store", "rand", Some("dev"))], &[]);
         check(&[("wal", "helper", None), ("helper", "tokio", None)], &["wal brings in tokio"]);
-        check(&[("net", "tokio", None), ("net", "aws-lc-rs", None)], &["aws-lc-rs is in the graph"]);
+        check(&[("net-cluster", "tokio", None), ("net-cluster", "aws-lc-rs", None)], &["aws-lc-rs is in the graph"]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! What nodes say to each other before they know each other, and the frames all of it travels in.
 
-use net::{Channel, Token};
+use net_cluster::{Channel, Token};
 
 use super::{text, texts, wait};
 use crate::Target;
@@ -19,8 +19,8 @@ pub(super) const FRAMES: Target = Target {
 pub(super) const JOIN: Target = Target {
     name: "join request and reply",
     run: |bytes| {
-        let _ = net::fuzz::join_request(bytes);
-        let _ = net::fuzz::join_reply(bytes);
+        let _ = net_cluster::fuzz::join_request(bytes);
+        let _ = net_cluster::fuzz::join_reply(bytes);
     },
     seeds: || vec![vec![0; 96], vec![1; 96]],
 };
@@ -43,7 +43,7 @@ pub(super) const JOIN_TOKEN: Target = Target {
 /// Pods' packets from another node, which the kernel is given as one.
 pub(super) const PODS_PACKETS: Target = Target {
     name: "pods' packets",
-    run: net::fuzz::pods_packets,
+    run: net_pod::fuzz::pods_packets,
     seeds: || {
         // TCP in the middle of a flow, over IPv4 and IPv6: 20 bytes each.
         let tcp = |sequence: u8| [0, 80, 0, 81, 0, 0, 0, sequence, 0, 0, 0, 9, 0x50, 0x10, 1, 0, 0, 0, 0, 0];
@@ -61,16 +61,16 @@ pub(super) const PODS_PACKETS: Target = Target {
 /// What the two processes of a node tell each other beside sockets.
 pub(super) const NOTES: Target = Target {
     name: "notes of sockets",
-    run: |bytes| _ = net::fuzz::note(bytes),
+    run: |bytes| _ = net_pod::fuzz::note(bytes),
     seeds: || {
         let voters = ["192.0.2.1:6443", "[2001:db8::1]:6443"].map(|address| address.parse());
-        vec![net::fuzz::note_of(voters.into_iter().flatten().collect()), vec![0, 0], vec![0, 4, 1]]
+        vec![net_pod::fuzz::note_of(voters.into_iter().flatten().collect()), vec![0, 0], vec![0, 4, 1]]
     },
 };
 
 /// What any host on the subnet can send to the control port.
 pub(super) const ANNOUNCEMENT: Target = Target {
     name: "subnet announcement",
-    run: |bytes| _ = net::fuzz::announcement(bytes),
+    run: |bytes| _ = net_cluster::fuzz::announcement(bytes),
     seeds: || vec![[[9, 1, 0x1d, 0x13].as_slice(), &[7; 24]].concat()],
 };

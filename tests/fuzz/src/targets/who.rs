@@ -17,7 +17,7 @@ pub(super) const CERTIFICATE: Target = Target {
     name: "client certificate",
     run: |bytes| {
         let _ = User::from_certificate(bytes, "id");
-        let _ = net::fuzz::certificate(bytes);
+        let _ = net_cluster::fuzz::certificate(bytes);
     },
     seeds: || {
         let key = KeyPair::generate().expect("a key");

@@ -10,7 +10,8 @@ use std::{
     time::Duration,
 };
 
-use net::{NodeId, dataplane::reach::Reach, overlay::PathState};
+use net_cluster::NodeId;
+use net_pod::{dataplane::reach::Reach, overlay::PathState};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{Account, Size};

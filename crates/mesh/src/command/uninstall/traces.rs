@@ -5,15 +5,15 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use actors::Config;
+use actors::context::feed::Feed;
 use actors::dataplane::memory;
-use actors::feed::Feed;
 use actors::home::{FEED, Home, MEMBERSHIP, note::Note};
 use actors::kubelet::LOGIND;
 use anyhow::{Context, Result, anyhow, ensure};
 use ipnet::IpNet;
-use net::dataplane::NodeFacts;
-use net::pod::ADDRESSES;
-use net::remains;
+use net_pod::dataplane::NodeFacts;
+use net_pod::pod::ADDRESSES;
+use net_pod::remains;
 use runtime::{Containerd, ContainerdConfig, Vacated};
 
 use super::account::Account;
@@ -44,7 +44,7 @@ const FOLDERS: [&str; 3] = ["pods", "plugins", "plugins_registry"];
 const OF_DATA: [&str; 2] = ["identity", MEMBERSHIP];
 
 /// What a node makes in its state directory: these, and what the data plane's name begins.
-const OF_STATE: [&str; 4] = ["netns", CONTAINERS, ADDRESSES, net::dataplane::handover::SOCKET];
+const OF_STATE: [&str; 4] = ["netns", CONTAINERS, ADDRESSES, net_pod::dataplane::handover::SOCKET];
 const OF_DATAPLANE: &str = "dataplane.";
 
 /// As the cluster told it last.

@@ -1,0 +1,275 @@
+//! Gives HorizontalPodAutoscalers their figures, and their targets the sizes that follow. Runs on the leader. Main type: [`Autoscaler`];
+//! decided by [`controllers::horizontal_pod_autoscaler`]. Spec: <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/>.
+
+use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use api::catalog::Catalog;
+use api::kinds::Kind;
+use api::kinds::horizontal_pod_autoscaler::HORIZONTAL_POD_AUTOSCALER;
+use api::kinds::pod::POD;
+use api::kinds::read::{items, text};
+use api::kinds::workload::{count, scale};
+use api::meta;
+use api::selector::Labels;
+use apiserver::{ApiError, Client, object};
+use auth::User;
+use controllers::Object;
+use controllers::horizontal_pod_autoscaler::{self as decider, Memory, Outcome, Question, Rescale, Seen};
+use futures::future::{BoxFuture, join_all};
+use futures::{FutureExt, StreamExt, stream};
+use node_api::events::{self, Recorder};
+use parking_lot::Mutex;
+use serde_json::Value;
+use store::{Key, Record, Revision, Scope, View};
+use tokio::time::Instant;
+use tracing::{debug, error, info};
+
+use crate::context::Context;
+use crate::context::events::Leader;
+use supervisor::{Error, Next, Rules, Work};
+
+/// As whom: the controller of Kubernetes that does this, with its rights.
+const ACCOUNT: (&str, &str) = ("kube-system", "horizontal-pod-autoscaler");
+
+/// Field manager, as that of the controllers.
+const MANAGER: &str = "kube-controller-manager";
+
+/// Between two decisions about one autoscaler.
+const PERIOD: Duration = Duration::from_secs(15);
+
+/// Autoscalers that are decided on at once: whoever tells their figures may take seconds.
+const AT_ONCE: usize = 8;
+
+/// How often a size is written that others change meanwhile.
+const TRIES: usize = 5;
+
+/// What all nodes use: asked for when an autoscaler is new, so that its first decision goes by a whole period.
+const USAGE: &str = "/apis/metrics.k8s.io/v1beta1/pods?fieldSelector=metadata.name%3D-";
+
+/// How the host treats [`Autoscaler`].
+pub(crate) fn rules() -> Rules<()> {
+    Rules { name: "horizontal-pod-autoscaler", deadline: Duration::from_secs(600), resync: None }
+}
+
+/// Where they are.
+pub(crate) fn scope() -> Scope {
+    Scope { prefix: object::prefix(&HORIZONTAL_POD_AUTOSCALER, ""), index: None }
+}
+
+/// See the file's head.
+pub(crate) struct Autoscaler {
+    context: Arc<Context>,
+    known: Mutex<Known>,
+    /// Begun with the first run that has something to tell.
+    events: OnceLock<Recorder>,
+}
+
+/// What is remembered in one term.
+#[derive(Default)]
+struct Known {
+    term: u64,
+    all: HashMap<Key, Own>,
+}
+
+/// What is remembered of one autoscaler.
+struct Own {
+    /// Tells it from others of its name.
+    created: Revision,
+    due: Instant,
+    memory: Memory,
+    /// Which pods it was for when it was last looked at.
+    selector: Labels,
+}
+
+/// What one run goes by.
+struct Run {
+    client: Client,
+    catalog: Arc<Catalog>,
+    view: View,
+}
+
+impl Autoscaler {
+    /// Acts for the node of this context.
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        Self { context, known: Mutex::default(), events: OnceLock::new() }
+    }
+
+    async fn look(&self) -> Result<Next, Error> {
+        let Some(term) = self.context.leading() else {
+            *self.known.lock() = Known::default();
+            return Ok(Next::Done);
+        };
+        let serving = self.context.api.borrow().clone().ok_or("the API server does not run yet")?;
+        let user = User::service_account(ACCOUNT.0, ACCOUNT.1, "");
+        let client = serving.server.client().of(user, MANAGER).fenced(term);
+        let catalog = serving.server.catalog().borrow().clone();
+        let run = Run { client, catalog, view: self.context.view().await? };
+        let (due, is_new) = self.due(term, &run.view);
+        if is_new {
+            // What was used until now says nothing of the period that begins.
+            drop(run.client.read(USAGE).await);
+        }
+        let run = &run;
+        let each = |record: Arc<Record>| async move {
+            let one = AssertUnwindSafe(self.one(run, &record)).catch_unwind().await;
+            if one.is_err() {
+                error!(autoscaler = %record.key, "deciding on its size caused a panic");
+            }
+        };
+        stream::iter(due).for_each_concurrent(AT_ONCE, each).await;
+        let next = self.known.lock().all.values().map(|own| own.due).min();
+        Ok(next.map_or(Next::Done, |due| Next::After(due.saturating_duration_since(Instant::now()))))
+    }
+
+    /// Those whose time has come, and whether others are new.
+    fn due(&self, term: u64, view: &View) -> (Vec<Arc<Record>>, bool) {
+        let (now, mut is_new, mut due) = (Instant::now(), false, Vec::new());
+        let mut known = self.known.lock();
+        let mut former = std::mem::take(&mut *known);
+        if former.term != term {
+            former.all.clear();
+        }
+        known.term = term;
+        for record in view.range(&scope().prefix, None) {
+            let own = former.all.remove(&record.key).filter(|own| own.created == record.created);
+            let mut own = own.unwrap_or_else(|| {
+                is_new = true;
+                Own {
+                    created: record.created,
+                    due: now + PERIOD,
+                    memory: Memory::default(),
+                    selector: Labels::nothing(),
+                }
+            });
+            if own.due <= now {
+                own.due = now + PERIOD;
+                due.push(record.clone());
+            }
+            known.all.insert(record.key.clone(), own);
+        }
+        (due, is_new)
+    }
+
+    async fn one(&self, run: &Run, record: &Record) {
+        let autoscaler = object::decode(record);
+        let mut outcome = Outcome::of(&autoscaler, clock::now());
+        if let Err(why) = self.scale(run, record, &autoscaler, &mut outcome).await {
+            outcome.no_scale(&why);
+        }
+        if autoscaler.get("status") != Some(&outcome.status) {
+            let mut changed = autoscaler.clone();
+            changed["status"] = outcome.status.clone();
+            // The status is nobody else's: what became of the rest meanwhile does not matter.
+            meta::set_resource_version(&mut changed, "");
+            if let Err(error) = run.client.update(&HORIZONTAL_POD_AUTOSCALER, "status", &changed).await {
+                debug!(%error, autoscaler = %record.key, "its status was not written");
+            }
+        }
+        outcome.events(&autoscaler).for_each(|event| self.tell(event));
+    }
+
+    /// Brings its target to the size that is right.
+    ///
+    /// # Errors
+    /// Why the target has no size.
+    async fn scale(&self, run: &Run, record: &Record, one: &Value, outcome: &mut Outcome) -> Result<(), String> {
+        let (namespace, name) = (meta::namespace(one), text(one, "/spec/scaleTargetRef/name"));
+        let kind = decider::target(&run.catalog, one)?;
+        let scale = run.client.get_part(kind, namespace, name, scale::NAME).await.map_err(|error| error.to_string())?;
+        let selector = Labels::parse(text(&scale, "/status/selector")).unwrap_or_else(|_| Labels::nothing());
+        let pods = pods(&run.view, namespace, &selector);
+        let rivals = self.rivals(record, selector, &pods);
+        let answers = if decider::wants_figures(one, &scale) { answers(run, one, &scale).await } else { Vec::new() };
+        let Some(mut memory) = self.known.lock().all.get(&record.key).map(|own| own.memory.clone()) else {
+            return Ok(());
+        };
+        let now = clock::now();
+        let seen = Seen { autoscaler: one, scale: &scale, pods: &pods, rivals: &rivals, answers: &answers, now };
+        if let Some(wanted) = decider::decide(&seen, &mut memory, outcome) {
+            match resize(&run.client, kind, &scale, &wanted).await {
+                Ok(()) => {
+                    let from = count(&scale, "/spec/replicas");
+                    info!(autoscaler = %record.key, from, to = wanted.replicas, reason = %wanted.reason, "scaled");
+                    memory.scaled(from, wanted.replicas, now);
+                    outcome.scaled(&wanted);
+                }
+                Err(error) => outcome.not_scaled(one, &wanted, &error.to_string()),
+            }
+        }
+        if let Some(own) = self.known.lock().all.get_mut(&record.key) {
+            own.memory = memory;
+        }
+        Ok(())
+    }
+
+    /// All autoscalers of a namespace that are for any of these pods, this one among them.
+    fn rivals(&self, record: &Record, selector: Labels, pods: &[Object]) -> Vec<(String, String)> {
+        let mut known = self.known.lock();
+        if let Some(own) = known.all.get_mut(&record.key) {
+            own.selector = selector;
+        }
+        let Some(at) = api::key::parse(&record.key) else { return Vec::new() };
+        let labels: Vec<Vec<(&str, &str)>> = pods.iter().map(|pod| meta::labels(pod).collect()).collect();
+        let others = known.all.iter().filter_map(|(key, own)| Some((api::key::parse(key)?, own)));
+        let others = others.filter(|(other, own)| {
+            other.namespace == at.namespace && labels.iter().any(|labels| own.selector.matches(labels))
+        });
+        let mut all: Vec<_> = others.map(|(key, _)| (key.namespace.to_owned(), key.name.to_owned())).collect();
+        all.sort();
+        all
+    }
+
+    fn tell(&self, event: controllers::Event) {
+        let user = || User::service_account(ACCOUNT.0, ACCOUNT.1, "");
+        let sink = || Leader { context: self.context.clone(), user: user(), manager: MANAGER };
+        let controllers::Event { about, component, severity, reason, message } = event;
+        let (involved, at) = (events::involved(&about), clock::now());
+        let event =
+            events::Event { involved, component, kind: severity, reason: reason.to_owned(), action: "", message, at };
+        self.events.get_or_init(|| Recorder::counted(sink(), "")).record(event);
+    }
+}
+
+/// Pods of a namespace that a selector means.
+fn pods(view: &View, namespace: &str, selector: &Labels) -> Vec<Object> {
+    let prefix = object::prefix(&POD, namespace);
+    let wanted = view.range(&prefix, None).filter(|record| selector.matches(&record.labels));
+    wanted.map(|record| Arc::new(object::decode(record))).collect()
+}
+
+/// What is told of each metric.
+async fn answers(run: &Run, autoscaler: &Value, scale: &Value) -> Vec<Result<Value, String>> {
+    let (namespace, selector) = (meta::namespace(autoscaler), text(scale, "/status/selector"));
+    let about = Question { namespace, selector, catalog: &run.catalog };
+    let ask = |metric| async move {
+        let path = decider::question(metric, about, |group, version| run.client.is_elsewhere(group, version))?;
+        run.client.read(&path).await.map_err(|error| error.to_string())
+    };
+    join_all(items(autoscaler, "/spec/metrics").iter().map(ask)).await
+}
+
+async fn resize(client: &Client, kind: &'static Kind, scale: &Value, wanted: &Rescale) -> Result<(), ApiError> {
+    let mut changed = scale.clone();
+    let mut tries = 1;
+    loop {
+        changed["spec"]["replicas"] = wanted.replicas.into();
+        match client.update(kind, scale::NAME, &changed).await {
+            Err(error) if error.code() == 409 && tries < TRIES => {
+                tries += 1;
+                changed = client.get_part(kind, meta::namespace(scale), meta::name(scale), scale::NAME).await?;
+            }
+            told => return told.map(drop),
+        }
+    }
+}
+
+impl Work for Autoscaler {
+    type Key = ();
+
+    fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(self.look())
+    }
+}

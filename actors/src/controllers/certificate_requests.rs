@@ -1,0 +1,167 @@
+//! Signs the certificates that were approved, for the signers of Kubernetes itself, and forgets old requests. Runs on the leader. Main type:
+//! [`CertificateRequests`]. Spec:
+//! <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers>.
+//!
+//! Kubelets of Mesh need none of this: their certificates come with their membership.
+
+mod serving;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::access_review::SUBJECT_ACCESS_REVIEW;
+use api::kinds::certificate_signing_request::signer::{self, Purpose};
+use api::kinds::certificate_signing_request::{CERTIFICATE_SIGNING_REQUEST, Request};
+use api::kinds::read::{is_true, text};
+use api::{condition, meta};
+use apiserver::{Client, object};
+use auth::User;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use futures::future::BoxFuture;
+use jiff::Timestamp;
+use net_cluster::ca::{Profile, San};
+use serde_json::{Value, json};
+use store::{Scope, View};
+use tracing::info;
+
+use crate::context::Context;
+use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets, pem};
+use supervisor::{Error, Next, Rules, Work};
+
+/// As whom: the controller of Kubernetes that does this, with its rights.
+const ACCOUNT: (&str, &str) = ("kube-system", "certificate-controller");
+
+/// Field manager, as that of the controllers.
+const MANAGER: &str = "kube-controller-manager";
+
+/// How often old requests are looked for.
+const PERIOD: Duration = Duration::from_secs(600);
+
+/// How the host treats [`CertificateRequests`]. Each write waits for one commit.
+pub(crate) fn rules() -> Rules<()> {
+    Rules { name: "certificate-requests", deadline: Duration::from_secs(120), resync: Some((PERIOD, vec![()])) }
+}
+
+/// See the file's head.
+pub(crate) struct CertificateRequests(pub(crate) Arc<Context>);
+
+/// Where they are.
+pub(crate) fn scope() -> Scope {
+    Scope { prefix: object::prefix(&CERTIFICATE_SIGNING_REQUEST, ""), index: None }
+}
+
+impl CertificateRequests {
+    async fn look(&self) -> Result<Next, Error> {
+        let Some(term) = self.0.leading() else { return Ok(Next::Done) };
+        let Some(serving) = self.0.api.borrow().clone() else { return Ok(Next::Done) };
+        let view = self.0.view().await?;
+        let client = serving.server.client().of(User::service_account(ACCOUNT.0, ACCOUNT.1, ""), MANAGER).fenced(term);
+        let mut failed = None;
+        for one in view.range(&scope().prefix, None).map(|record| object::decode(record)) {
+            // One that cannot be dealt with holds up no others.
+            if let Err(error) = self.deal(&view, &client, one).await {
+                failed = Some(error);
+            }
+        }
+        failed.map_or(Ok(Next::Done), Err)
+    }
+
+    async fn deal(&self, view: &View, client: &Client, one: Value) -> Result<(), Error> {
+        let now = clock::now();
+        if signer::is_old(&one, now) {
+            client.delete(&CERTIFICATE_SIGNING_REQUEST, "", meta::name(&one), &Value::Null).await?;
+        } else if let Some(right) = signer::right_of_kubelet(&one) {
+            approve(client, one, right, now).await?;
+        } else if let Some(wanted) = signer::due(&one) {
+            let wanted = wanted.and_then(|(purpose, request)| {
+                if purpose == Purpose::Server {
+                    serving::check(view, text(&one, "/spec/username"), &request)?;
+                }
+                Ok((purpose, request))
+            });
+            let key = self.0.cluster_key.borrow().clone().ok_or("this node holds no secrets of the cluster")?;
+            answer(client, &Secrets::open(view, &key)?, one, wanted, now).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Approves it if who asked has the right.
+async fn approve(client: &Client, mut one: Value, right: &str, now: Timestamp) -> Result<(), Error> {
+    let asked = json!({
+        "group": CERTIFICATE_SIGNING_REQUEST.group, "resource": CERTIFICATE_SIGNING_REQUEST.plural, "subresource": right,
+        "verb": "create", "version": "*",
+    });
+    let spec = &one["spec"];
+    let review = json!({ "spec": { "resourceAttributes": asked, "user": spec["username"], "uid": spec["uid"], "groups": spec["groups"], "extra": spec["extra"] } });
+    let told = client.create(&SUBJECT_ACCESS_REVIEW, "", &review).await?;
+    if !is_true(&told, "/status/allowed") {
+        return Ok(());
+    }
+    let message = match right {
+        "nodeclient" => "Auto approving kubelet client certificate after SubjectAccessReview.",
+        _ => "Auto approving self kubelet client certificate after SubjectAccessReview.",
+    };
+    let approved = json!({ "type": "Approved", "status": "True", "reason": "AutoApproved", "message": message });
+    condition::set_in(&mut one, approved, now);
+    client.update(&CERTIFICATE_SIGNING_REQUEST, "approval", &one).await?;
+    Ok(())
+}
+
+/// Signs, or says why not.
+async fn answer(
+    client: &Client,
+    secrets: &Secrets,
+    mut one: Value,
+    wanted: Result<(Purpose, Request), String>,
+    now: Timestamp,
+) -> Result<(), Error> {
+    let asked = one.pointer("/spec/expirationSeconds").and_then(Value::as_u64).map(Duration::from_secs);
+    let validity = asked.map_or(CERTIFICATE_VALIDITY, |asked| asked.min(CERTIFICATE_VALIDITY));
+    let signed = wanted.and_then(|(purpose, request)| {
+        let issued = secrets.api.issue_from_csr(&profile(purpose, &request), &request.der, clock::system(), validity);
+        issued.map_err(|error| error.to_string())
+    });
+    match signed {
+        Ok(certificate) => {
+            one["status"]["certificate"] = STANDARD.encode(pem("CERTIFICATE", &certificate)).into();
+            info!(request = meta::name(&one), "a certificate was signed");
+        }
+        Err(why) => {
+            let failed =
+                json!({ "type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": why });
+            condition::set_in(&mut one, failed, now);
+        }
+    }
+    client.update(&CERTIFICATE_SIGNING_REQUEST, "status", &one).await?;
+    Ok(())
+}
+
+/// What is written into the certificate.
+fn profile(purpose: Purpose, request: &Request) -> Profile {
+    let name = request.name.clone();
+    match purpose {
+        Purpose::Client => Profile::Client { user: name, groups: request.organizations.clone() },
+        Purpose::Server => {
+            let addresses = addresses(request).map(San::Ip);
+            Profile::Server { name, sans: request.hosts.iter().cloned().map(San::Dns).chain(addresses).collect() }
+        }
+    }
+}
+
+fn addresses(request: &Request) -> impl Iterator<Item = IpAddr> {
+    request.addresses.iter().filter_map(|bytes| match bytes.len() {
+        4 => <[u8; 4]>::try_from(bytes.as_slice()).ok().map(IpAddr::from),
+        _ => <[u8; 16]>::try_from(bytes.as_slice()).ok().map(IpAddr::from),
+    })
+}
+
+impl Work for CertificateRequests {
+    type Key = ();
+
+    fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(self.look())
+    }
+}

@@ -1,0 +1,75 @@
+//! Follows a connection of a pod through policies, Services and tunnels, and names what drops it. Decided by `way::follow`; the
+//! facts are gathered here, as the data plane gets them. Main function: [`inspect`].
+
+mod way;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::api::kinds::{self, Kind};
+use net_pod::services::{ObjectKey, Service, Slice};
+use network_policy::{ClusterPolicy, Pod, Policy};
+use node_api::{Face, Informer};
+use serde_json::Value;
+use supervisor::Error;
+use tokio::time::timeout;
+
+use crate::context::Context;
+use crate::dataplane::feeder;
+use crate::dataplane::policy_source::{cluster_dns, cluster_policies};
+use crate::kubelet;
+
+pub use way::{Inspected, Step, Way};
+
+/// How long the API may take to tell all.
+const GATHER_LIMIT: Duration = Duration::from_secs(10);
+
+/// A connection that a pod (`namespace/name`) opens to a pod, a Service or an address, as `what:port`, over this protocol.
+///
+/// # Errors
+/// Where nobody tells, and where one of them is not there: in words for who asks.
+pub async fn inspect(context: &Arc<Context>, from: &str, to: &str, protocol: &str) -> Result<Inspected, Error> {
+    let api = kubelet::api(context);
+    let all = async |face: Face, kind: &'static Kind| {
+        let informer = Informer::start(api.of(face), kind, "", &[]);
+        let synced = timeout(GATHER_LIMIT, informer.wait_synced()).await;
+        synced.map(|()| informer.list()).map_err(|_| format!("no voter tells the {} of the cluster", kind.plural))
+    };
+    let (pods, namespaces, policies, services, slices) = tokio::try_join!(
+        all(Face::Policies, &kinds::pod::POD),
+        all(Face::Policies, &kinds::namespace::NAMESPACE),
+        all(Face::Policies, &kinds::network_policy::NETWORK_POLICY),
+        all(Face::Proxy, &kinds::service::SERVICE),
+        all(Face::Proxy, &kinds::endpoint_slice::ENDPOINT_SLICE),
+    )?;
+    let feed = context.feed.borrow().clone().ok_or("no members are known yet")?;
+    let labels = |object: &Value| ::api::meta::labels(object).map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
+    let ((namespace, name), dns) = cluster_dns(&feeder::dns(&feed));
+    let mut facts = way::Facts {
+        on_node: pods.iter().filter(|pod| Pod::read(pod).is_none()).map(|pod| key(pod)).collect(),
+        pods: pods.iter().filter_map(|pod| Some((key(pod), Pod::read(pod)?))).collect(),
+        namespaces: namespaces.iter().map(|one| (::api::meta::name(one).to_owned(), labels(one))).collect(),
+        policies: policies.iter().map(|one| (key(one), Policy::read(::api::meta::namespace(one), one))).collect(),
+        cluster: cluster_policies(context.routes.borrow().as_deref())
+            .into_iter()
+            .filter_map(|(name, json)| Some((name, ClusterPolicy::read(&serde_json::from_slice(&json).ok()?)?)))
+            .collect(),
+        services: read(&services, Service::read),
+        slices: read(&slices, Slice::read),
+        members: feed.members.clone(),
+        own: context.id(),
+        paths: context.paths.borrow().clone().unwrap_or_default(),
+    };
+    facts.pods.insert(ObjectKey::new(&namespace, &name), dns);
+    Ok(way::follow(&facts, from, to, protocol)?)
+}
+
+fn key(object: &Value) -> ObjectKey {
+    ObjectKey::new(::api::meta::namespace(object), ::api::meta::name(object))
+}
+
+fn read<T, E>(objects: &[Arc<Value>], read: impl Fn(&[u8]) -> Result<Option<T>, E>) -> BTreeMap<ObjectKey, T> {
+    let read = |object: &Arc<Value>| Some((key(object), read(object.to_string().as_bytes()).ok()??));
+    objects.iter().filter_map(read).collect()
+}

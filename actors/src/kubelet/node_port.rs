@@ -1,0 +1,196 @@
+//! The kubelet's own endpoint, port 10250, as tools know it: logs, commands, ports, and what pods use. Main type: [`NodePort`].
+//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/>.
+//!
+//! Who asks at the port is judged by the API ([`judge`]). What comes by the API server's `nodes/proxy` was judged there, and comes
+//! between members, without TLS of its own.
+
+mod answers;
+mod files;
+mod journal;
+mod judge;
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use apiserver::http::body::ReplyBody;
+use apiserver::http::connection::{Handler, Peer, Timeouts};
+use apiserver::http::listener::Acceptor;
+use apiserver::http::tls;
+use apiserver::streams::Duplex;
+use futures::future::BoxFuture;
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use kubelet_agent::accountant::Accountant;
+use kubelet_agent::{KubeletContext, Running};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tracing::{debug, info, warn};
+
+use crate::context::Context;
+use crate::context::local::NodeEndpoint;
+use crate::pki::certificate;
+use crate::pki::secrets::CERTIFICATE_VALIDITY;
+use judge::Judge;
+use supervisor::Error;
+
+/// Connections at once.
+const CONNECTIONS: usize = 256;
+
+/// Commands, ports and logs that are followed at once.
+const STREAMS: usize = 256;
+
+/// Bytes that wait between the API server and the node itself.
+const BUFFER: usize = 64 << 10;
+
+/// How long a port of this machine may take to answer.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Pause before a voter is asked again for a certificate.
+const SIGN_PAUSE: Duration = Duration::from_secs(5);
+
+const TIMEOUTS: Timeouts = Timeouts { handshake: Duration::from_secs(10), header: Duration::from_secs(30) };
+
+/// See the file's head.
+pub(crate) struct NodePort {
+    context: Arc<Context>,
+    kubelet: Arc<KubeletContext>,
+    accountant: Accountant,
+    judge: Judge,
+    places: Arc<Semaphore>,
+}
+
+/// Binds the port before anything tells of it. One that is taken, by another kubelet say, is done without.
+pub(crate) fn bind(address: SocketAddr) -> Option<TcpListener> {
+    let bound = std::net::TcpListener::bind(address).and_then(|listener| {
+        listener.set_nonblocking(true)?;
+        TcpListener::from_std(listener)
+    });
+    bound.inspect_err(|error| warn!(%error, %address, "tools cannot ask this node itself: set kubeletListen")).ok()
+}
+
+/// Answers at the port, and to the API server, as long as `tasks` run.
+pub(crate) fn start(context: &Arc<Context>, kubelet: &Running, listener: Option<TcpListener>, tasks: &mut JoinSet<()>) {
+    let port = Arc::new(NodePort {
+        context: context.clone(),
+        accountant: Accountant::new(kubelet.context.clone()),
+        judge: Judge::new(kubelet.context.api.clone(), context.clone()),
+        kubelet: kubelet.context.clone(),
+        places: Arc::new(Semaphore::new(STREAMS)),
+    });
+    context.streams.answer_by(&(port.clone() as Arc<dyn NodeEndpoint>));
+    tasks.spawn(async move {
+        match listener {
+            Some(listener) => port.listen(listener).await,
+            // Who looks for it finds it as long as this runs.
+            None => std::future::pending().await,
+        }
+    });
+}
+
+impl NodeEndpoint for NodePort {
+    fn connect(self: Arc<Self>, port: u16) -> BoxFuture<'static, io::Result<Box<dyn Duplex>>> {
+        Box::pin(self.open(port))
+    }
+}
+
+impl NodePort {
+    async fn listen(self: Arc<Self>, listener: TcpListener) {
+        let context = self.context.clone();
+        // The certificate is signed by the current CA and names the addresses in the member's record.
+        let inputs = |feed: &Option<Arc<crate::context::feed::Feed>>| {
+            let feed = feed.as_ref()?;
+            Some((feed.authorities, feed.member(context.id())?.addresses.clone()))
+        };
+        let mut feed = context.feed.subscribe();
+        let mut signed_for = inputs(&feed.borrow());
+        let first = signed(&context).await;
+        info!(listen = %context.config.kubelet_listen, "tools can ask this node itself");
+        let acceptor = Acceptor::new(self, first, TIMEOUTS, CONNECTIONS);
+        let renewing = async {
+            loop {
+                let changed = feed.wait_for(|feed| inputs(feed) != signed_for);
+                // Either way it is time.
+                let _ = timeout(CERTIFICATE_VALIDITY / 2, changed).await;
+                signed_for = inputs(&feed.borrow());
+                acceptor.set_tls(signed(&context).await);
+            }
+        };
+        tokio::select! {
+            () = acceptor.accept(listener) => {}
+            () = renewing => {}
+        }
+    }
+
+    /// A connection to a port of this machine; 0 is what it answers itself, to somebody who was judged.
+    pub(crate) async fn open(self: Arc<Self>, port: u16) -> io::Result<Box<dyn Duplex>> {
+        if port != 0 {
+            let address = self.context.config.addresses().first().map(|address| SocketAddr::new(address.ip(), port));
+            let address = address.ok_or_else(|| io::Error::other("the node has no address"))?;
+            return Ok(Box::new(timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??));
+        }
+        let (ours, theirs) = tokio::io::duplex(BUFFER);
+        tokio::spawn(async move {
+            let answer = service_fn(move |request| {
+                let port = self.clone();
+                async move { Ok::<_, Infallible>(answers::answer(&port, request).await) }
+            });
+            let mut http = http1::Builder::new();
+            http.timer(TokioTimer::new()).header_read_timeout(TIMEOUTS.header);
+            // Who hangs up hears nothing.
+            drop(http.serve_connection(TokioIo::new(ours), answer).with_upgrades().await);
+        });
+        Ok(Box::new(theirs))
+    }
+}
+
+/// Asks until a voter signs: without a quorum nobody could be judged either.
+async fn signed(context: &Context) -> rustls::ServerConfig {
+    loop {
+        match made(context).await {
+            Ok(made) => return made,
+            Err(error) => debug!(%error, "no certificate for the kubelet's port yet"),
+        }
+        tokio::time::sleep(SIGN_PAUSE).await;
+    }
+}
+
+async fn made(context: &Context) -> Result<rustls::ServerConfig, Error> {
+    let (chain, key) = certificate::kubelet(context).await?;
+    let key = rustls_pki_types::PrivatePkcs8KeyDer::from(key.to_pkcs8()).into();
+    // Whose certificate a client has is for the API to say.
+    Ok(tls::config(chain.into_iter().map(Into::into).collect(), key, tls::anybody())?)
+}
+
+impl Handler for NodePort {
+    /// The certificate of a client that has one.
+    type Session = Option<Vec<u8>>;
+
+    fn connected(&self, peer: Peer) -> Option<Vec<u8>> {
+        peer.certificates.first().map(|certificate| certificate.to_vec())
+    }
+
+    fn answer(
+        self: Arc<Self>,
+        certificate: Arc<Option<Vec<u8>>>,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'static, Response<ReplyBody>> {
+        Box::pin(async move {
+            match self.judge.may(&request, certificate.as_deref()).await {
+                Ok(()) => answers::answer(&self, request).await,
+                Err(refused) => refused,
+            }
+        })
+    }
+
+    fn on_panic(&self) -> Response<ReplyBody> {
+        answers::text(StatusCode::INTERNAL_SERVER_ERROR, "this request caused a panic".to_owned())
+    }
+}

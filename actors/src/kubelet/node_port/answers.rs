@@ -1,0 +1,253 @@
+//! What a node answers itself, by path. Main function: [`answer`].
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use api::meta;
+use apiserver::ApiError;
+use apiserver::http::body::ReplyBody;
+use apiserver::http::query::{Query, decode};
+use apiserver::streams::direct::{self, Wanted};
+use apiserver::streams::{Command, Exit, Kubelets, Process};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use hyper::body::Incoming;
+use kubelet::accounts;
+use serde_json::{Value, json};
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+use super::{NodePort, files, journal};
+use crate::kubelet::streams::Nodes;
+use supervisor::Error;
+
+/// Bytes that a command may print which is answered as a whole; upstream's runtimes take as many.
+const PRINTED_MAX: u64 = 16 << 20;
+
+const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// Answers somebody who may ask.
+pub(super) async fn answer(port: &NodePort, request: Request<Incoming>) -> Response<ReplyBody> {
+    let path = request.uri().path().trim_matches('/').to_owned();
+    let segments: Vec<String> = path.split('/').map(|one| decode(one, false)).collect();
+    let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
+    if let ["exec" | "attach" | "portForward", ..] = segments[..] {
+        return stream(port, &segments, request).unwrap_or_else(|error| refused(&error));
+    }
+    if let (["run", rest @ ..], &Method::POST) = (&segments[..], request.method()) {
+        let query = Query::parse(request.uri().query().unwrap_or_default());
+        return run(port, rest, &query).await.unwrap_or_else(|error| refused(&error));
+    }
+    if ![Method::GET, Method::HEAD].contains(request.method()) {
+        return text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
+    }
+    let query = Query::parse(request.uri().query().unwrap_or_default());
+    match segments[..] {
+        ["healthz", ..] => health(port),
+        ["pods"] => json_of(&pods(port.kubelet.pods.list().iter().map(|pod| (**pod).clone()).collect())),
+        ["runningpods"] => running(port).await.unwrap_or_else(|error| unable(&error)),
+        ["configz"] => json_of(&configuration(port)),
+        ["metrics", "probes"] => page(String::new()),
+        ["metrics"] => metrics(port, accounts::own).await,
+        ["metrics", "resource"] => metrics(port, accounts::resource).await,
+        ["metrics", "cadvisor"] => metrics(port, accounts::cadvisor).await,
+        ["stats", "summary"] => measured(port, |now, before| accounts::summary(now, Some(before))).await,
+        ["stats", "usage"] => measured(port, accounts::usage).await,
+        ["containerLogs", namespace, name, container] => {
+            log(port, namespace, name, container, &query).await.unwrap_or_else(|error| refused(&error))
+        }
+        ["logs", ..] if port.kubelet.facts().config.system_logs => {
+            let path = decode(request.uri().path(), false);
+            let below = path.trim_start_matches('/').strip_prefix("logs").unwrap_or_default();
+            let (places, below) = (&port.kubelet.places, below.trim_start_matches('/'));
+            logs(port, &[places.collected.clone(), places.logs.clone()], below, &query).await
+        }
+        ["logs", ..] => text(StatusCode::METHOD_NOT_ALLOWED, "logs endpoint is disabled.\n".to_owned()),
+        _ => text(StatusCode::NOT_FOUND, "404 page not found\n".to_owned()),
+    }
+}
+
+/// The machine's own logs.
+async fn logs(port: &NodePort, folders: &[PathBuf], below: &str, query: &Query) -> Response<ReplyBody> {
+    if port.kubelet.facts().config.system_log_query {
+        match journal::answer(port, folders, below, query).await {
+            Ok(Some(answer)) => return answer,
+            Ok(None) => {}
+            Err(error) => return refused(&error),
+        }
+    }
+    files::answer(folders, below).await
+}
+
+/// Words.
+pub(super) fn text(status: StatusCode, body: String) -> Response<ReplyBody> {
+    said(status, "text/plain; charset=utf-8", body)
+}
+
+pub(super) fn said(status: StatusCode, media: &'static str, body: String) -> Response<ReplyBody> {
+    let mut response = Response::new(ReplyBody::from(body.into_bytes()));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
+    response
+}
+
+fn json_of(value: &Value) -> Response<ReplyBody> {
+    said(StatusCode::OK, "application/json", value.to_string())
+}
+
+fn page(page: String) -> Response<ReplyBody> {
+    said(StatusCode::OK, METRICS, page)
+}
+
+fn unable(error: &Error) -> Response<ReplyBody> {
+    text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n"))
+}
+
+fn refused(error: &ApiError) -> Response<ReplyBody> {
+    text(StatusCode::from_u16(error.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), format!("{error}\n"))
+}
+
+fn health(port: &NodePort) -> Response<ReplyBody> {
+    match port.kubelet.cache.silence() {
+        None => text(StatusCode::OK, "ok".to_owned()),
+        Some(silence) => {
+            let why = format!("[-]containerd failed: {}\nhealthz check failed\n", silence.why);
+            text(StatusCode::INTERNAL_SERVER_ERROR, why)
+        }
+    }
+}
+
+async fn metrics(port: &NodePort, view: fn(&accounts::Accounts) -> String) -> Response<ReplyBody> {
+    match port.accountant.draw().await {
+        Ok(now) => page(view(&now)),
+        Err(error) => unable(&error),
+    }
+}
+
+async fn measured(port: &NodePort, view: fn(&accounts::Accounts, &accounts::Accounts) -> Value) -> Response<ReplyBody> {
+    match port.accountant.measure().await {
+        Ok((now, before)) => json_of(&view(&now, &before)),
+        Err(error) => unable(&error),
+    }
+}
+
+fn pods(items: Vec<Value>) -> Value {
+    json!({ "kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items })
+}
+
+/// Pods as the runtime has them, those included that the API has no longer.
+async fn running(port: &NodePort) -> Result<Response<ReplyBody>, Error> {
+    let containers = port.kubelet.runtime.containers().await?;
+    let uids: BTreeSet<&str> = containers.iter().map(|one| one.pod.uid.as_str()).collect();
+    let of_pod = |uid: &&str| {
+        let own: Vec<_> = containers.iter().filter(|one| one.pod.uid == **uid).collect();
+        let listed: Vec<Value> = own.iter().map(|one| json!({ "name": one.name, "image": one.image })).collect();
+        let pod = own.first().map(|one| json!({ "name": one.pod.name, "namespace": one.pod.namespace, "uid": uid }));
+        json!({ "metadata": pod, "spec": { "containers": listed }, "status": {} })
+    };
+    Ok(json_of(&pods(uids.iter().map(of_pod).collect())))
+}
+
+/// What is set for this kubelet, as far as it is known by upstream's names.
+fn configuration(port: &NodePort) -> Value {
+    let facts = port.kubelet.facts();
+    let (config, known) = (&facts.config, port.kubelet.membership.borrow().clone().unwrap_or_default());
+    json!({ "kubeletconfig": {
+        "port": port.kubelet.port, "maxPods": kubelet_agent::host_facts::PODS_MAX, "podPidsLimit": facts.pids_max,
+        "clusterDomain": known.domain, "clusterDNS": known.dns,
+        "seccompDefault": config.seccomp_default, "allowedUnsafeSysctls": config.allowed_unsafe_sysctls,
+        "imageGCHighThresholdPercent": config.images.high, "imageGCLowThresholdPercent": config.images.low,
+    } })
+}
+
+/// A pod of this node.
+fn pod(port: &NodePort, namespace: &str, name: &str) -> Result<Arc<Value>, ApiError> {
+    let missing = || ApiError::not_found(&api::kinds::pod::POD, name);
+    port.kubelet.pods.get(namespace, name).ok_or_else(missing)
+}
+
+async fn log(
+    port: &NodePort,
+    namespace: &str,
+    name: &str,
+    container: &str,
+    query: &Query,
+) -> Result<Response<ReplyBody>, ApiError> {
+    let pod = pod(port, namespace, name)?;
+    direct::log(&Nodes::new(port.context.clone()), &pod, container, query).await
+}
+
+/// `exec/NAMESPACE/POD[/UID]/CONTAINER`, `attach` alike, `portForward/NAMESPACE/POD[/UID]`.
+fn stream(port: &NodePort, segments: &[&str], request: Request<Incoming>) -> Result<Response<ReplyBody>, ApiError> {
+    let is_forward = segments[0] == "portForward";
+    let (namespace, name, uid, container) = match (segments, is_forward) {
+        ([_, namespace, name], true) => (namespace, name, None, ""),
+        ([_, namespace, name, uid], true) => (namespace, name, Some(uid), ""),
+        ([_, namespace, name, container], false) => (namespace, name, None, *container),
+        ([_, namespace, name, uid, container], false) => (namespace, name, Some(uid), *container),
+        _ => return Err(ApiError::bad_request("it names no container of a pod")),
+    };
+    let pod = pod(port, namespace, name)?;
+    if uid.is_some_and(|uid| *uid != meta::uid(&pod)) {
+        return Err(ApiError::not_found(&api::kinds::pod::POD, name));
+    }
+    let command = command(&Query::parse(request.uri().query().unwrap_or_default()));
+    let wanted = match segments[0] {
+        "exec" => Wanted::Exec(command),
+        "attach" => Wanted::Attach(command),
+        _ => Wanted::Forward,
+    };
+    let kept = port.places.clone().try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
+    let kubelets: Arc<dyn Kubelets> = Arc::new(Nodes::new(port.context.clone()));
+    direct::connect(kubelets, direct::place(&pod, container)?, wanted, request.into_parts().0, kept)
+}
+
+/// `run/NAMESPACE/POD[/UID]/CONTAINER?cmd=...`: what a command prints, its errors last. Its words are parted by blanks, as upstream has it.
+async fn run(port: &NodePort, names: &[&str], query: &Query) -> Result<Response<ReplyBody>, ApiError> {
+    let (namespace, name, uid, container) = match names {
+        [namespace, name, container] => (namespace, name, None, container),
+        [namespace, name, uid, container] => (namespace, name, Some(uid), container),
+        _ => return Err(ApiError::bad_request("it names no container of a pod")),
+    };
+    let pod = pod(port, namespace, name)?;
+    if uid.is_some_and(|uid| *uid != meta::uid(&pod)) {
+        return Err(ApiError::not_found(&api::kinds::pod::POD, name));
+    }
+    let _kept = port.places.try_acquire().map_err(|_| ApiError::too_many_requests())?;
+    let words: Vec<String> = query.get("cmd").unwrap_or_default().split(' ').map(str::to_owned).collect();
+    let command = Command { command: words.clone(), stdout: true, stderr: true, ..Command::default() };
+    let nodes = Nodes::new(port.context.clone());
+    let failed = |why: String| ApiError::internal(why);
+    let process = nodes.exec(&direct::place(&pod, container)?, &command).await;
+    let Process { stdout, stderr, exit, .. } = process.map_err(|error| failed(error.to_string()))?;
+    let (output, errors, exit) = tokio::join!(printed(stdout), printed(stderr), exit);
+    let printed = [output, errors].concat();
+    match exit {
+        Exit::Code(0) => Ok(said(StatusCode::OK, "application/json", String::from_utf8_lossy(&printed).into_owned())),
+        Exit::Code(code) => {
+            let printed = String::from_utf8_lossy(&printed);
+            Err(failed(format!("command '{}' exited with {code}: {printed}", words.join(" "))))
+        }
+        Exit::Failed(why) => Err(failed(why)),
+    }
+}
+
+/// What comes up to [`PRINTED_MAX`]; the rest is read and forgotten, so that the command ends.
+async fn printed(from: Option<Box<dyn AsyncRead + Send + Unpin>>) -> Vec<u8> {
+    let (Some(mut from), mut bytes) = (from, Vec::new()) else { return Vec::new() };
+    // One that breaks off has said so much.
+    let _ = (&mut from).take(PRINTED_MAX).read_to_end(&mut bytes).await;
+    let _ = tokio::io::copy(&mut from, &mut tokio::io::sink()).await;
+    bytes
+}
+
+/// Streams have other names here than at the API server.
+fn command(query: &Query) -> Command {
+    let tty = query.flag("tty");
+    Command {
+        command: query.all("command").map(str::to_owned).collect(),
+        stdin: query.flag("input"),
+        stdout: query.flag("output"),
+        stderr: query.flag("error") && !tty,
+        tty,
+    }
+}

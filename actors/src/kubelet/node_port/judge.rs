@@ -1,0 +1,213 @@
+//! Who may ask a node itself: the API knows whose token or certificate it is, and what he may. Main type: [`Judge`]. Spec:
+//! <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/>.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::access_review::SUBJECT_ACCESS_REVIEW;
+use api::kinds::read::{is_true, text};
+use api::kinds::token::TOKEN_REVIEW;
+use apiserver::ApiError;
+use apiserver::http::body::ReplyBody;
+use apiserver::http::origin;
+use http::{Method, Request, Response, StatusCode, header};
+use node_api::Api;
+use parking_lot::Mutex;
+use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::answers;
+use crate::context::Context;
+use crate::pki::certificate;
+
+/// How long somebody who was let in need not be judged again.
+const GOOD_FOR: Duration = Duration::from_secs(60);
+
+/// Rights remembered; past it all are asked for anew.
+const KNOWN_MAX: usize = 1024;
+
+/// A credential's digest, and what was done to which part of the node.
+type Right = ([u8; 32], &'static str, &'static str);
+
+/// See the file's head.
+pub(super) struct Judge {
+    api: Api,
+    context: Arc<Context>,
+    known: Mutex<HashMap<Right, Instant>>,
+}
+
+impl Judge {
+    /// For a node, which asks as itself.
+    pub(super) fn new(api: Api, context: Arc<Context>) -> Self {
+        Self { api, context, known: Mutex::default() }
+    }
+
+    /// Whether this may be asked, by who has this certificate or a token; else what is answered.
+    pub(super) async fn may<B>(
+        &self,
+        request: &Request<B>,
+        certificate: Option<&[u8]>,
+    ) -> Result<(), Response<ReplyBody>> {
+        // As upstream: a certificate that does not count leaves the token.
+        let mut refused = answers::text(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned());
+        for credential in credentials(request, certificate) {
+            match self.judged(request, credential).await {
+                Err(answer) if answer.status() == StatusCode::UNAUTHORIZED => refused = answer,
+                judged => return judged,
+            }
+        }
+        Err(refused)
+    }
+
+    async fn judged<B>(&self, request: &Request<B>, credential: Credential<'_>) -> Result<(), Response<ReplyBody>> {
+        let (verb, parts) = (verb(request.method()), parts(request.uri().path()));
+        let mut key = [0; 32];
+        key.copy_from_slice(digest(&SHA256, credential.bytes()).as_ref());
+        let now = Instant::now();
+        if parts.iter().any(|part| self.known.lock().get(&(key, verb, *part)).is_some_and(|until| now < *until)) {
+            return Ok(());
+        }
+        let unable = |error: ApiError| answers::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
+        let stranger = || answers::text(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned());
+        let user = self.user(credential).await.map_err(unable)?.ok_or_else(stranger)?;
+        for part in parts {
+            if self.allows(&user, verb, part).await.map_err(unable)? {
+                let mut known = self.known.lock();
+                if known.len() >= KNOWN_MAX {
+                    known.clear();
+                }
+                known.insert((key, verb, part), now + GOOD_FOR);
+                return Ok(());
+            }
+        }
+        let name = text(&user, "/username");
+        let why = format!("Forbidden (user={name}, verb={verb}, resource=nodes, subresource(s)={parts:?})\n");
+        Err(answers::text(StatusCode::FORBIDDEN, why))
+    }
+
+    async fn user(&self, credential: Credential<'_>) -> Result<Option<Value>, ApiError> {
+        let token = match credential {
+            Credential::Token(token) => token,
+            Credential::Certificate(certificate) => {
+                let told = certificate::whose(&self.context, certificate).await;
+                return told
+                    .map_err(|error| ApiError::unavailable(format!("nobody says whose certificate it is: {error}")));
+            }
+        };
+        let mut told = self.api.create(&TOKEN_REVIEW, "", &json!({ "spec": { "token": token } })).await?;
+        Ok(is_true(&told, "/status/authenticated").then(|| told["status"]["user"].take()))
+    }
+
+    async fn allows(&self, user: &Value, verb: &str, part: &str) -> Result<bool, ApiError> {
+        let asked = json!({ "verb": verb, "version": "v1", "resource": "nodes", "subresource": part, "name": self.context.name });
+        let spec = json!({
+            "resourceAttributes": asked, "user": user["username"], "uid": user["uid"], "groups": user["groups"],
+            "extra": user["extra"],
+        });
+        let told = self.api.create(&SUBJECT_ACCESS_REVIEW, "", &json!({ "spec": spec })).await?;
+        Ok(is_true(&told, "/status/allowed"))
+    }
+}
+
+/// What somebody proves himself by.
+#[derive(Clone, Copy)]
+enum Credential<'a> {
+    Token(&'a str),
+    /// TLS has seen that he has its key.
+    Certificate(&'a [u8]),
+}
+
+impl Credential<'_> {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Token(token) => token.as_bytes(),
+            Self::Certificate(certificate) => certificate,
+        }
+    }
+}
+
+/// The credentials that count for a request, in the order in which they are tried. Without any, it is denied.
+fn credentials<'a, B>(request: &'a Request<B>, certificate: Option<&'a [u8]>) -> Vec<Credential<'a>> {
+    let certificate =
+        certificate.filter(|_| !origin::is_cross_site(request.method(), request.uri(), request.headers()));
+    certificate.map(Credential::Certificate).into_iter().chain(bearer(request).map(Credential::Token)).collect()
+}
+
+fn bearer<B>(request: &Request<B>) -> Option<&str> {
+    let (scheme, token) = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    Some(token.trim()).filter(|token| scheme.eq_ignore_ascii_case("bearer") && !token.is_empty())
+}
+
+fn verb(method: &Method) -> &'static str {
+    match method.as_str() {
+        "POST" => "create",
+        "PUT" => "update",
+        "PATCH" => "patch",
+        "DELETE" => "delete",
+        _ => "get",
+    }
+}
+
+/// Parts of the node that a path is about: a right to any of them is enough.
+fn parts(path: &str) -> &'static [&'static str] {
+    match path.trim_start_matches('/').split('/').next().unwrap_or_default() {
+        "stats" => &["stats"],
+        "metrics" => &["metrics"],
+        "logs" => &["log"],
+        "checkpoint" => &["checkpoint"],
+        "healthz" => &["healthz", "proxy"],
+        "pods" | "runningpods" => &["pods", "proxy"],
+        "configz" => &["configz", "proxy"],
+        _ => &["proxy"],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_is_about_a_part_of_the_node() {
+        let check = |path: &str, expect: &[&str]| assert_eq!(parts(path), expect, "{path}");
+        check("/metrics", &["metrics"]);
+        check("/metrics/cadvisor", &["metrics"]);
+        check("//metrics", &["metrics"]);
+        check("/stats/summary", &["stats"]);
+        check("/metricsx", &["proxy"]);
+        check("/pods", &["pods", "proxy"]);
+        check("/exec/n/p/c", &["proxy"]);
+        check("/", &["proxy"]);
+    }
+
+    #[test]
+    fn only_bearers_of_tokens_are_asked_about() {
+        let check = |header: Option<&str>, expect: Option<&str>| {
+            let request = header.iter().fold(Request::builder(), |one, text| one.header("authorization", *text));
+            assert_eq!(bearer(&request.body(()).unwrap()), expect, "{header:?}");
+        };
+        check(Some("Bearer abc"), Some("abc"));
+        check(Some("bearer  abc "), Some("abc"));
+        check(Some("Bearer "), None);
+        check(Some("Basic abc"), None);
+        check(None, None);
+    }
+
+    #[test]
+    fn a_certificate_does_not_count_for_a_cross_site_request() {
+        let check = |headers: &[(&str, &str)], certificate: Option<&str>, expect: &[&str]| {
+            let request = Request::post("/run/n/p/c");
+            let request =
+                headers.iter().fold(request, |one, (name, value)| one.header(*name, *value)).body(()).unwrap();
+            let found = credentials(&request, certificate.map(str::as_bytes));
+            let found: Vec<_> = found.iter().map(|one| String::from_utf8_lossy(one.bytes())).collect();
+            assert_eq!(found, expect, "{headers:?}");
+        };
+        let (foreign, token) = (("origin", "https://other.example"), ("authorization", "Bearer token"));
+        check(&[], None, &[]);
+        check(&[token], Some("certificate"), &["certificate", "token"]);
+        check(&[foreign], Some("certificate"), &[]);
+        check(&[foreign, token], Some("certificate"), &["token"]);
+    }
+}

@@ -1,0 +1,154 @@
+//! Keeps this node reachable when its IP address, or any other member's, changes (ADR 092).
+//!
+//! [`select`] decides which addresses this node has, [`record`] writes them into its member record, and [`search`] finds
+//! the other members while their records are out of date. The Node, certificates, overlay and Services follow the record.
+
+pub(crate) mod record;
+mod search;
+mod seen;
+mod select;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use membership::NodeId;
+use membership::addresses::Addresses;
+use net_cluster::hints::Source;
+use net_cluster::hints::discovery::Discovery;
+use net_cluster::host::AddressMonitor;
+use supervisor::Error;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::warn;
+
+use crate::context::Context;
+use crate::context::feed::Feed;
+
+/// File in the data directory with the address hints: a JSON object from node id to addresses.
+const HINTS_FILE: &str = "hints.json";
+
+/// Shortest time between two writes of [`HINTS_FILE`].
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Wait after a netlink notification: a DHCP client changes address and routes in several steps.
+const SETTLE: Duration = Duration::from_millis(100);
+
+/// How often the addresses are polled if netlink is not available.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// This node's addresses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct OwnAddresses {
+    /// What it has now.
+    current: Addresses,
+    /// What its member record says.
+    recorded: Addresses,
+}
+
+/// The addresses that this node has now, which its record may not show yet.
+pub(crate) fn current(context: &Context, feed: &Feed) -> Option<Addresses> {
+    let recorded = Addresses::of(feed.member(context.id())?);
+    Some(select::addresses(&context.config, &recorded, &reserved(feed), &select::Kernel(&context.home)))
+}
+
+/// The pod and Service ranges.
+fn reserved(feed: &Feed) -> Vec<IpNet> {
+    let ranges = feed.cluster.iter().flat_map(|cluster| cluster.pod_ranges.iter().chain(&cluster.service_ranges));
+    ranges.chain(&feed.more_service_ranges).copied().collect()
+}
+
+/// Runs until it is dropped. While no address changes and a quorum is reachable, no timer is set.
+pub(crate) async fn run(context: Arc<Context>) {
+    let cluster = match context.home.membership() {
+        Ok(Some(known)) => known.cluster,
+        Ok(None) => return,
+        Err(error) => return warn!(%error, "address changes will not be followed"),
+    };
+    if let Err(error) = load_hints(&context) {
+        warn!(%error, file = HINTS_FILE, "ignoring unreadable address hints");
+    }
+    let (sender, own) = watch::channel(OwnAddresses::default());
+    let discovery = Discovery::new(context.endpoint.clone(), cluster);
+    tokio::join!(
+        detect(&context, sender),
+        record::keep_current(&context, own.clone()),
+        search::run(&context, &discovery, own.clone()),
+        discovery.listen(|| own.borrow().current.control.clone()),
+        save_hints(&context),
+    );
+}
+
+/// Updates `own` whenever the machine's addresses or the member record change.
+async fn detect(context: &Context, own: watch::Sender<OwnAddresses>) {
+    let (mut feeds, mut monitor) = (context.feed.subscribe(), AddressMonitor::open());
+    if let Err(error) = &monitor {
+        warn!(%error, "netlink is not available; polling for address changes");
+    }
+    loop {
+        let feed = feeds.borrow_and_update().clone();
+        if let Some(feed) = feed {
+            context.endpoint.hints().set_reserved(reserved(&feed));
+            if let Some((member, current)) = feed.member(context.id()).zip(current(context, &feed)) {
+                let new = OwnAddresses { current, recorded: Addresses::of(member) };
+                if new != *own.borrow() {
+                    remember_local(context, &new.current).await;
+                    own.send_replace(new);
+                }
+            }
+        }
+        let machine_changed = async {
+            match &monitor {
+                Ok(monitor) => monitor.changed().await?,
+                Err(_) => sleep(POLL_INTERVAL).await,
+            }
+            sleep(SETTLE).await;
+            Ok(())
+        };
+        let outcome: std::io::Result<()> = tokio::select! {
+            Ok(()) = feeds.changed() => Ok(()),
+            outcome = machine_changed => outcome,
+        };
+        if let Err(error) = outcome {
+            warn!(%error, "the netlink socket failed; polling for address changes");
+            monitor = Err(error);
+        }
+    }
+}
+
+/// Notes which addresses are on an interface, so that they can be replaced when they disappear.
+async fn remember_local(context: &Context, Addresses { control, api, pods }: &Addresses) {
+    let all: BTreeSet<IpAddr> = control.iter().chain(api).chain(pods).map(SocketAddr::ip).collect();
+    let (local, external): (Vec<_>, Vec<_>) = all.into_iter().partition(|ip| net_cluster::host::is_local(*ip));
+    if !external.is_empty() && context.config.advertise.is_empty() {
+        warn!(?external, "keeping an address that no interface has; if it is wrong, start mesh once with --advertise");
+    }
+    let home = context.home.clone();
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || seen::add(&home, &local)).await {
+        warn!(%error, "failed to save this node's addresses; it may not follow their next change");
+    }
+}
+
+fn load_hints(context: &Context) -> Result<(), Error> {
+    let Some(bytes) = context.home.read(HINTS_FILE)? else { return Ok(()) };
+    for (node, addresses) in serde_json::from_slice::<BTreeMap<NodeId, Vec<SocketAddr>>>(&bytes)? {
+        context.endpoint.hints().add(node, Source::Stored, &addresses);
+    }
+    Ok(())
+}
+
+async fn save_hints(context: &Context) {
+    let mut changes = context.endpoint.hints().changes();
+    // After `mesh leave` the data directory is emptied and must stay empty.
+    let is_member = || context.home.path(crate::home::MEMBERSHIP).exists();
+    while changes.changed().await.is_ok() && is_member() {
+        let (home, hints) = (context.home.clone(), context.endpoint.hints().all());
+        let save = move || -> Result<(), Error> { Ok(home.write(HINTS_FILE, &serde_json::to_vec(&hints)?)?) };
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
+            warn!(%error, "failed to save address hints");
+        }
+        sleep(SAVE_INTERVAL).await;
+    }
+}

@@ -1,0 +1,210 @@
+//! Detects a node that the voters can reach but that cannot use the API (ADR 093).
+//!
+//! Such a node cannot write its own Ready condition, and gossip says that it is alive. So it reports the failure to the
+//! voters directly, and the node lifecycle controller treats it like a node whose control process is down. A healthy node
+//! sends nothing: probing starts only after one of the kubelet's own requests has failed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::kinds::node::NODE;
+use apiserver::ApiError;
+use futures::future::{BoxFuture, join_all};
+use net_cluster::calls::API_UNREACHABLE;
+use net_cluster::{Caller, Channel, Dial, NodeId, Protocol, Role};
+use node_api::backend::Feed;
+use node_api::{Api, Backend, Call};
+use serde_json::Value;
+use store::{Freshness, Storage};
+use supervisor::Error;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use crate::context::Context;
+
+/// Pause between two probes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a probe, or one report to a voter, may take.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a node must fail while the cluster works before it is marked. Far longer than an election.
+const GRACE: Duration = Duration::from_secs(15);
+
+/// A voter drops a report that is not repeated within this time: a pause, a probe and a report, with some slack.
+const REPORT_EXPIRY: Duration = Duration::from_secs(15);
+
+/// Largest report, in bytes. It is the id of the member that fails, as JSON.
+const REPORT_MAX: usize = 1 << 10;
+
+/// Passes requests to a backend, and wakes [`monitor`] when one fails.
+pub(crate) struct Monitored<B> {
+    pub(crate) context: Arc<Context>,
+    pub(crate) backend: B,
+}
+
+impl<B> Monitored<B> {
+    fn observe<T>(&self, outcome: Result<T, ApiError>) -> Result<T, ApiError> {
+        if outcome.as_ref().is_err_and(is_outage) {
+            self.context.liveness.api_access.failed.notify_one();
+        }
+        outcome
+    }
+}
+
+impl<B: Backend> Backend for Monitored<B> {
+    fn call(&self, call: Call) -> BoxFuture<'_, Result<Value, ApiError>> {
+        Box::pin(async move { self.observe(self.backend.call(call).await) })
+    }
+
+    fn watch(&self, call: Call) -> BoxFuture<'_, Result<Feed, ApiError>> {
+        Box::pin(async move { self.observe(self.backend.watch(call).await) })
+    }
+}
+
+/// Whether the API failed to serve a request, as opposed to rejecting it.
+fn is_outage(error: &ApiError) -> bool {
+    matches!(error.code(), 500 | 503 | 504)
+}
+
+/// The node's side. After a failed request it probes the API until it works, and reports each failure to every voter.
+pub(crate) async fn monitor(context: Arc<Context>, api: Api) {
+    loop {
+        context.liveness.api_access.failed.notified().await;
+        // Dropping a channel withdraws the report.
+        let mut channels: BTreeMap<NodeId, Channel> = BTreeMap::new();
+        let (began, mut logged) = (Instant::now(), false);
+        while let Err(error) = probe(&context, &api).await {
+            if !logged && began.elapsed() >= GRACE {
+                warn!(%error, "this node cannot use the API");
+                logged = true;
+            }
+            let voters: Vec<NodeId> = context.peers.load().voters().map(|voter| voter.id).collect();
+            let others = voters.into_iter().filter(|voter| *voter != context.id());
+            let reports: Vec<_> =
+                others.map(|voter| report(&context, context.id(), voter, channels.remove(&voter))).collect();
+            channels = join_all(reports).await.into_iter().flatten().collect();
+            sleep(PROBE_INTERVAL).await;
+        }
+        drop(channels);
+        if logged {
+            info!("this node can use the API again");
+        }
+        sleep(PROBE_INTERVAL).await;
+    }
+}
+
+/// A linearizable read on the path that the kubelet uses.
+async fn probe(context: &Context, api: &Api) -> Result<(), Error> {
+    match timeout(REQUEST_TIMEOUT, api.get(&NODE, "", &context.name)).await? {
+        Err(error) if is_outage(&error) => Err(error.to_string().into()),
+        _ => Ok(()),
+    }
+}
+
+/// Sends one report about `member`, and returns the channel for the next one unless it broke.
+async fn report(
+    context: &Context,
+    member: NodeId,
+    voter: NodeId,
+    channel: Option<Channel>,
+) -> Option<(NodeId, Channel)> {
+    let send = async {
+        let mut channel = match channel {
+            Some(channel) => channel,
+            None => context.endpoint.open(voter, Protocol::Rpc, API_UNREACHABLE).await.ok()?,
+        };
+        channel.send(&serde_json::to_vec(&member).ok()?).await.ok()?;
+        Some((voter, channel))
+    };
+    timeout(REQUEST_TIMEOUT, send).await.ok().flatten()
+}
+
+/// The voter's side: handles [`API_UNREACHABLE`]. The member stays marked for as long as its reports keep coming.
+pub(crate) async fn serve(context: &Context, caller: Caller, mut channel: Channel) {
+    let Some(member) = next_report(&mut channel).await.filter(|member| may_report(caller, *member)) else { return };
+    let is_first_hand = matches!(caller, Caller::Member(id, _) if id == member);
+    let marked = &context.liveness.api_access.marked;
+    let (mut outage, mut to_leader) = (Outage::default(), None);
+    loop {
+        let cluster_works = context.raft.read(Freshness::Linearizable).await.is_ok();
+        let since = outage.on_report(cluster_works, Instant::now());
+        marked.send_if_modified(|marked| match since {
+            Some(since) => marked.insert(member, since) != Some(since),
+            None => marked.remove(&member).is_some(),
+        });
+        // The leader runs the controllers, and it may be the very voter that the member cannot reach.
+        let leader = context.raft.status().leader.filter(|leader| *leader != context.id());
+        to_leader = match leader.filter(|_| is_first_hand && cluster_works) {
+            Some(leader) => {
+                let open = to_leader.filter(|(to, _)| *to == leader).map(|(_, channel)| channel);
+                report(context, member, leader, open).await
+            }
+            None => None,
+        };
+        if next_report(&mut channel).await != Some(member) {
+            break;
+        }
+    }
+    marked.send_if_modified(|marked| marked.remove(&member).is_some());
+}
+
+async fn next_report(channel: &mut Channel) -> Option<NodeId> {
+    let frame = timeout(REPORT_EXPIRY, channel.receive_within(REPORT_MAX)).await.ok()?.ok()??;
+    serde_json::from_slice(&frame).ok()
+}
+
+/// A member reports only about itself; a voter also forwards others' reports.
+fn may_report(caller: Caller, member: NodeId) -> bool {
+    matches!(caller, Caller::Member(id, role) if id == member || role == Role::Voter)
+}
+
+/// How long one member has been failing while the cluster worked.
+#[derive(Debug, Default)]
+struct Outage {
+    began: Option<Instant>,
+}
+
+impl Outage {
+    /// Returns since when the member is marked, if it is. Without a quorum every node fails, which says nothing about any
+    /// of them, so that time does not count.
+    fn on_report(&mut self, cluster_works: bool, now: Instant) -> Option<Instant> {
+        self.began = cluster_works.then(|| self.began.unwrap_or(now));
+        self.began.map(|began| began + GRACE).filter(|due| *due <= now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_cannot_have_another_node_marked() {
+        let rows =
+            [(1, Role::Worker, true), (2, Role::Worker, false), (2, Role::Standby, false), (2, Role::Voter, true)];
+        for (caller, role, expected) in rows {
+            assert_eq!(may_report(Caller::Member(NodeId(caller), role), NodeId(1)), expected, "{caller} {role:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_is_marked_only_after_failing_for_the_whole_grace_period_while_the_cluster_works() {
+        let (mut outage, start) = (Outage::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        // The second of a report, whether the voter could confirm a read, and the second since which the node is marked.
+        let rows = [
+            (0, false, None),
+            (60, false, None),
+            (62, true, None),
+            (76, true, None),
+            (78, true, Some(77)),
+            (99, true, Some(77)),
+            (101, false, None),
+            (103, true, None),
+        ];
+        for (second, cluster_works, expected) in rows {
+            assert_eq!(outage.on_report(cluster_works, at(second)), expected.map(at), "at {second} s");
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! Keeps the table of members, and what the disk remembers of it, equal to the replicated membership: from this node's
+//! own state where it holds the log, else asked of a voter.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use membership::{Role, features};
+use net_cluster::{Dial, Method, NodeId, Protocol};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use store::{Revision, Storage};
+use tokio::time::{sleep, timeout};
+use tracing::{debug, info, warn};
+
+use crate::context::Context;
+use crate::home::FEED;
+use crate::membership::joining::{peer, peers, removed};
+use crate::membership::settings::{Settings, settle};
+use crate::pki::certificate;
+use crate::{
+    context::feed::{Feed, News},
+    membership::teller::FEED_PATIENCE,
+};
+use net_cluster::calls::{MEMBERS, MEMBERS_SINCE, SETTINGS};
+use supervisor::{Error, Next, Rules, Work};
+
+/// Asked again although nothing was heard.
+const PERIOD: Duration = Duration::from_secs(30);
+
+/// A node that has not heard a leader for this long asks the voters whether it still belongs to the Raft group.
+const LEFT_BEHIND: Duration = Duration::from_secs(2);
+
+/// One question, patience and a slow network included.
+const QUESTION_LIMIT: Duration = Duration::from_secs(25);
+
+/// Until it is said again what the cluster could not be told: an election may be on.
+const TELL_AGAIN: Duration = Duration::from_secs(1);
+
+/// Saying how this node is set.
+const SETTINGS_LIMIT: Duration = Duration::from_secs(5);
+
+/// How long members are not written down again after they were, for each of them: a file holds all, and hundreds may join at once.
+/// A node that restarts meanwhile hears the rest within a second.
+const WRITTEN_PER_MEMBER: Duration = Duration::from_millis(30);
+
+const _: () = assert!(FEED_PATIENCE.as_secs() < QUESTION_LIMIT.as_secs());
+
+/// How the host treats [`Peers`].
+pub fn rules() -> Rules<()> {
+    Rules { name: "peers", deadline: Duration::from_secs(60), resync: Some((PERIOD, vec![()])) }
+}
+
+/// Tells the Raft node whether it belongs to the group, which its own log may not show.
+pub(crate) fn report_role(raft: &consensus::Node, feed: &Feed) {
+    raft.set_in_group(feed.member(raft.id()).is_some_and(|member| member.role != Role::Worker), feed.revision);
+}
+
+/// See the file's head.
+pub struct Peers {
+    context: Arc<Context>,
+    seen: Mutex<Revision>,
+    /// When the disk was told last, and the revision it has.
+    written: Mutex<Option<(Instant, Revision)>>,
+}
+
+impl Peers {
+    /// Serves the node of this context.
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { context, seen: Mutex::default(), written: Mutex::default() }
+    }
+
+    async fn refresh(&self) -> Result<Next, Error> {
+        let (view, is_first) = (self.context.view().await?, *self.seen.lock() == Revision(0));
+        let own = self.holds_log().then(|| self.context.feed_of(&view)).flatten();
+        let feed = if let Some(feed) = own.filter(|feed| feed.incarnation >= self.incarnation()) {
+            let feed = self.newer_than(&feed).unwrap_or_else(|| self.publish(feed));
+            let rest = self.write(&feed)?;
+            let told = self.tell_settings(&feed).await & self.renew_certificate(&feed).await;
+            // Only the voters know if this node was demoted while it was off, or left behind by a recovery.
+            let behind = self.context.raft.behind();
+            if behind.is_none_or(|age| age < LEFT_BEHIND) {
+                let recheck = (is_first || behind.is_some()).then_some(LEFT_BEHIND);
+                let pauses = [rest, recheck, (!told).then_some(TELL_AGAIN)];
+                return Ok(pauses.into_iter().flatten().min().map_or(Next::Done, Next::After));
+            }
+            let asked = tokio::select! {
+                asked = self.ask(feed.revision) => asked,
+                () = self.leader_is_back() => return Ok(Next::After(Duration::ZERO)),
+            };
+            match asked {
+                Ok(feed) => feed,
+                // Expected while there is no quorum.
+                Err(_) => return Ok(Next::After(LEFT_BEHIND)),
+            }
+        } else {
+            self.ask(Revision(0)).await?
+        };
+        let feed = self.publish(feed);
+        self.write(&feed)?;
+        let told = self.tell_settings(&feed).await & self.renew_certificate(&feed).await;
+        Ok(Next::After(if told { Duration::ZERO } else { TELL_AGAIN }))
+    }
+
+    /// The known feed, if it is newer than this node's own state: the node is catching up, or gets the log no longer.
+    fn newer_than(&self, own: &Feed) -> Option<Arc<Feed>> {
+        let is_newer = |known: &Arc<Feed>| known.incarnation == own.incarnation && known.revision > own.revision;
+        self.context.feed.borrow().clone().filter(|known| is_newer(known) && self.context.leading().is_none())
+    }
+
+    async fn leader_is_back(&self) {
+        while self.context.raft.behind().is_some() {
+            sleep(TELL_AGAIN).await;
+        }
+    }
+
+    /// The newest history of the cluster heard of; see `mesh recover`.
+    fn incarnation(&self) -> u64 {
+        self.context.feed.borrow().as_ref().map_or(0, |feed| feed.incarnation)
+    }
+
+    /// Whether the log reaches this node, so that its own state is as new as it gets.
+    fn holds_log(&self) -> bool {
+        let status = self.context.raft.status();
+        let id = self.context.id();
+        status.voters.contains(&id) || status.learners.contains(&id)
+    }
+
+    /// Asks the voters in turn until one returns a feed of at least this revision.
+    async fn ask(&self, at_least: Revision) -> Result<Feed, Error> {
+        let mut last = Error::from("no voter is known");
+        for voter in self.voters() {
+            match timeout(QUESTION_LIMIT, self.ask_one(voter)).await {
+                Ok(Ok(feed)) if feed.incarnation < self.incarnation() => {
+                    last = format!("{voter} knows of no recovery yet").into();
+                }
+                Ok(Ok(feed)) if feed.revision < at_least => last = format!("{voter} is behind this node").into(),
+                Ok(Ok(feed)) => return Ok(feed),
+                Ok(Err(error)) => last = error,
+                Err(_) => last = format!("{voter} gave no answer").into(),
+            }
+            debug!(%voter, error = %last, "members not heard");
+        }
+        Err(last)
+    }
+
+    /// Asks for what is new; for all where nothing is known, something was missed, or the other runs a release that tells only all.
+    async fn ask_one(&self, voter: NodeId) -> Result<Feed, Error> {
+        let (seen, known) = (*self.seen.lock(), self.context.feed.borrow().clone());
+        if let Some(known) = known.filter(|_| seen > Revision(0)) {
+            let news: Result<News, Error> = self.question(voter, MEMBERS_SINCE, seen).await;
+            match news.map(|news| news.onto(&known)) {
+                Ok(Some(feed)) => return Ok(feed),
+                Ok(None) => return self.question(voter, MEMBERS, Revision(0)).await,
+                Err(error) => debug!(%voter, %error, "it tells no news"),
+            }
+        }
+        self.question(voter, MEMBERS, seen).await
+    }
+
+    async fn question<T: DeserializeOwned>(&self, voter: NodeId, method: Method, seen: Revision) -> Result<T, Error> {
+        let mut channel = self.context.endpoint.open(voter, Protocol::Rpc, method).await?;
+        channel.send(&serde_json::to_vec(&seen)?).await?;
+        channel.finish().await?;
+        let answer = channel.receive().await?.ok_or("no answer")?;
+        Ok(serde_json::from_slice(&answer)?)
+    }
+
+    fn voters(&self) -> Vec<NodeId> {
+        let peers = self.context.peers.load();
+        let voters = peers.voters().filter(|peer| peer.id != self.context.id());
+        let mut voters: Vec<NodeId> = voters.map(|peer| peer.id).collect();
+        // Not all nodes ask the same one first.
+        let first = self.context.id().0 as usize % voters.len().max(1);
+        voters.rotate_left(first);
+        voters
+    }
+
+    /// Tells the node's other parts, where it is news. Returns what they have.
+    fn publish(&self, mut feed: Feed) -> Arc<Feed> {
+        report_role(&self.context.raft, &feed);
+        let revision = feed.revision;
+        let is_first = std::mem::replace(&mut *self.seen.lock(), revision) == Revision(0);
+        let known = self.context.feed.borrow().clone().filter(|_| !is_first);
+        feed.revision = known.as_ref().map_or(revision, |known| known.revision);
+        if let Some(known) = known.as_ref().filter(|known| ***known == feed) {
+            return known.clone();
+        }
+        let feed = Arc::new(Feed { revision, ..feed });
+        let refused = match known.and_then(|known| feed.changed_since(&known)) {
+            Some(changed) => self.context.peers.amend(changed.into_iter().map(peer).collect()),
+            None => self.context.peers.replace(peers(&feed.members), &removed(&feed)),
+        };
+        for refused in refused {
+            warn!(%refused, "member not believed");
+        }
+        self.context.feed.send_replace(Some(feed.clone()));
+        feed
+    }
+
+    /// Has the disk remember it, unless it has just been told of another. Returns how long that has to wait, if it has.
+    fn write(&self, feed: &Feed) -> Result<Option<Duration>, Error> {
+        if let Some((at, revision)) = *self.written.lock() {
+            if revision == feed.revision {
+                return Ok(None);
+            }
+            let pace = WRITTEN_PER_MEMBER * u32::try_from(feed.members.len()).unwrap_or(u32::MAX);
+            if let Some(rest) = pace.checked_sub(at.elapsed()).filter(|rest| !rest.is_zero()) {
+                return Ok(Some(rest));
+            }
+        }
+        let home = &self.context.home;
+        home.write(FEED, &serde_json::to_vec(feed)?)?;
+        if let Some(mut known) = home.membership()? {
+            let before = known.clone();
+            (known.members, known.removed) = (peers(&feed.members), removed(feed));
+            known.incarnation = feed.incarnation;
+            if known != before {
+                home.save_membership(&known)?;
+            }
+        }
+        *self.written.lock() = Some((Instant::now(), feed.revision));
+        Ok(None)
+    }
+}
+
+impl Peers {
+    /// Says how this node is set, where the cluster has it otherwise: after a restart with other settings or another
+    /// release. What cannot be written now is said again soon, and must not keep the members from being heard; tells whether
+    /// nothing is left to say.
+    async fn tell_settings(&self, feed: &Feed) -> bool {
+        let id = self.context.id();
+        let Some(own) = feed.member(id) else { return true };
+        let config = &self.context.config;
+        let zone = Some(config.zone.clone()).filter(|zone| !zone.is_empty());
+        let settings = Settings { zone, voter: config.voter, features: Some(features::NEWEST) };
+        let known = feed.features.contains(&(id, features::NEWEST));
+        if own.leaving || (known && settings.applied(own) == *own) {
+            return true;
+        }
+        let told = timeout(SETTINGS_LIMIT, self.settle(&settings)).await;
+        match &told {
+            Ok(Ok(())) => info!(?settings, "told the cluster of other settings"),
+            Ok(Err(error)) => warn!(%error, ?settings, "the cluster was not told of other settings"),
+            Err(_) => warn!(?settings, "no voter took note of other settings"),
+        }
+        matches!(told, Ok(Ok(())))
+    }
+
+    /// Tells whether it is as it should be.
+    async fn renew_certificate(&self, feed: &Feed) -> bool {
+        let renewed = certificate::renew(&self.context, feed).await;
+        renewed.inspect_err(|error| warn!(%error, "this node's certificate is not renewed yet")).is_ok()
+    }
+
+    async fn settle(&self, settings: &Settings) -> Result<(), Error> {
+        // Proposals are taken from voters only.
+        if self.context.raft.status().voters.contains(&self.context.id()) {
+            return settle(&self.context, self.context.id(), settings.clone()).await;
+        }
+        let voter = self.voters().into_iter().next().ok_or("no voter is known")?;
+        let mut channel = self.context.endpoint.open(voter, Protocol::Rpc, SETTINGS).await?;
+        channel.send(&serde_json::to_vec(settings)?).await?;
+        channel.finish().await?;
+        channel.receive().await?.map(drop).ok_or_else(|| format!("{voter} did not take note").into())
+    }
+}
+
+impl Work for Peers {
+    type Key = ();
+
+    fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(self.refresh())
+    }
+}

@@ -1,0 +1,54 @@
+//! Records a member's zone, voter preference and feature level in the replicated state.
+
+use membership::{Member, NodeId, VoterPreference, features, keys, member};
+use serde::{Deserialize, Serialize};
+use store::Guard;
+use supervisor::Error;
+
+use crate::context::Context;
+
+/// What a member says of itself with [`SETTINGS`]: JSON, whose fields may grow. What is absent stays as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Settings {
+    /// Its failure zone.
+    pub(crate) zone: Option<String>,
+    /// Whether it may vote.
+    pub(crate) voter: Option<VoterPreference>,
+    /// The newest feature level that it knows.
+    pub(crate) features: Option<u32>,
+}
+
+impl Settings {
+    /// The member with these settings.
+    pub(crate) fn applied(&self, member: &Member) -> Member {
+        let mut member = member.clone();
+        member.zone = self.zone.clone().unwrap_or(member.zone);
+        member.voter = self.voter.map_or(member.voter, |wish| member.voter.wishing(wish));
+        member
+    }
+}
+
+/// Writes down how a member is set, where that is news.
+///
+/// # Errors
+/// Where there is no quorum, the caller is no member, or its zone is no label's value.
+pub(crate) async fn settle(context: &Context, id: NodeId, settings: Settings) -> Result<(), Error> {
+    let view = context.view().await?;
+    let key = keys::member(id);
+    let record = view.get(&key).ok_or("no such member")?;
+    let member: Member = member::decode(record).ok_or("its record is unreadable")?;
+    let set = settings.applied(&member);
+    let news = settings.features.filter(|level| features::known(&view).get(&id) != Some(level));
+    let mut ops: Vec<_> = news.map(|level| features::say(id, level)).into_iter().collect();
+    if set != member {
+        ops.push(member::put(key.clone(), &set));
+    }
+    if ops.is_empty() {
+        return Ok(());
+    }
+    if !api::names::label_value(&set.zone).is_empty() {
+        return Err(format!("the zone {:?} is no value of a label", set.zone).into());
+    }
+    context.write(vec![Guard::Unchanged(key, record.modified)], ops).await
+}

@@ -1,0 +1,407 @@
+//! What an API server's `/metrics` tells of elections, replication, disk, gossip and paths. Main type: `Reading`.
+//!
+//! Read when somebody asks; only what happens in between is counted (`counts.rs`). Names are etcd's where it has one
+//! (<https://etcd.io/docs/v3.6/metrics/>). A node that is no voter has no API server, so what it sees is told by `mesh status`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use consensus::{Leadership, Timings};
+use membership::Role;
+use net_cluster::NodeId;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge, histogram::Histogram};
+use tokio::sync::watch;
+
+use crate::context::Context;
+
+/// Counts until all that it follows has ended.
+pub(crate) async fn count(context: Arc<Context>, live: watch::Receiver<BTreeSet<NodeId>>) {
+    let counts = &context.counts;
+    tokio::join!(
+        tally(context.raft.leadership(), &counts.leader_changes, leader_changes),
+        tally(live, &counts.silences, fallen_silent),
+        tally(context.paths.subscribe(), &counts.paths_lost, paths_lost),
+    );
+}
+
+/// Adds what each change counts for.
+async fn tally<T: Clone>(mut news: watch::Receiver<T>, into: &AtomicU64, worth: fn(&T, &T) -> usize) {
+    let mut before = news.borrow_and_update().clone();
+    while news.changed().await.is_ok() {
+        let now = news.borrow_and_update().clone();
+        into.fetch_add(number(worth(&before, &now)), Ordering::Relaxed);
+        before = now;
+    }
+}
+
+/// As etcd counts: a leader is known who was not, also where nobody was.
+fn leader_changes(before: &Leadership, now: &Leadership) -> usize {
+    usize::from(now.leader.is_some() && now.leader != before.leader)
+}
+
+fn fallen_silent(before: &BTreeSet<NodeId>, now: &BTreeSet<NodeId>) -> usize {
+    before.difference(now).count()
+}
+
+type Paths = Option<BTreeMap<NodeId, bool>>;
+
+fn paths_lost(before: &Paths, now: &Paths) -> usize {
+    let (Some(before), Some(now)) = (before, now) else { return 0 };
+    before.iter().filter(|(id, reached)| **reached && now.get(id) == Some(&false)).count()
+}
+
+fn number(count: usize) -> u64 {
+    u64::try_from(count).unwrap_or(u64::MAX)
+}
+
+/// How things are at one moment.
+#[derive(Debug, Default)]
+struct Reading {
+    has_leader: bool,
+    is_leader: bool,
+    term: u64,
+    applied: u64,
+    /// On the leader: how many entries each other member is behind.
+    lags: Vec<(String, u64)>,
+    /// Each member with its role, and whether it is heard.
+    members: Vec<(String, Role, bool)>,
+    leader: Option<String>,
+    heard: u64,
+    reached: u64,
+    leader_changes: u64,
+    silences: u64,
+    paths_lost: u64,
+    differing: u64,
+    /// Bytes of stored objects, and how many there may be.
+    usage: (u64, u64),
+    /// Bytes of memory that the process holds, and hundredths of a second that it computed.
+    process: (u64, u64),
+    timings: Timings,
+}
+
+impl Reading {
+    fn of(context: &Context) -> Self {
+        let (status, peers) = (context.raft.status(), context.peers.load());
+        let name = |id: NodeId| peers.get(id).map(|peer| peer.name.clone());
+        let lags = status.followers.iter().filter_map(|follower| Some((name(follower.id)?, follower.lag)));
+        let paths = context.paths.borrow();
+        let hears = |id: NodeId| id == context.id() || context.liveness.silence(id).is_none();
+        let others = peers.iter().filter(|peer| peer.id != context.id());
+        let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        Self {
+            has_leader: status.leader.is_some(),
+            is_leader: status.leader == Some(context.id()),
+            term: status.term,
+            applied: status.last_applied,
+            lags: lags.collect(),
+            members: peers.iter().map(|peer| (peer.name.clone(), peer.role, hears(peer.id))).collect(),
+            leader: status.leader.and_then(name),
+            heard: number(others.filter(|peer| context.liveness.silence(peer.id).is_none()).count()),
+            reached: number(paths.iter().flatten().filter(|(_, reached)| **reached).count()),
+            leader_changes: count(&context.counts.leader_changes),
+            silences: count(&context.counts.silences),
+            paths_lost: count(&context.counts.paths_lost),
+            differing: count(&context.counts.differing),
+            usage: context.raft.usage(),
+            process: process().unwrap_or_default(),
+            timings: context.raft.timings().clone(),
+        }
+    }
+}
+
+/// What the kernel says of this process, see proc(5).
+fn process() -> Option<(u64, u64)> {
+    let [status, stat] = ["status", "stat"].map(|file| std::fs::read_to_string(format!("/proc/self/{file}")));
+    Some((resident(&status.ok()?)?, computed(&stat.ok()?)?))
+}
+
+fn resident(status: &str) -> Option<u64> {
+    let row = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(row.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
+}
+
+/// In ticks, which are hundredths of a second on every Linux. The process' name may have anything in it but its last parenthesis.
+fn computed(stat: &str) -> Option<u64> {
+    let mut rest = stat.rsplit_once(") ")?.1.split(' ').skip(11);
+    let mut ticks = || rest.next()?.parse::<u64>().ok();
+    Some(ticks()? + ticks()?)
+}
+
+/// A metric without labels.
+struct Row {
+    /// Its name; the text format appends `_total` to a counter's.
+    name: &'static str,
+    help: &'static str,
+    kind: MetricType,
+    value: fn(&Reading) -> u64,
+}
+
+/// All metrics but [`COMPUTED`], [`MEMBER`], [`LEADER`], [`LAG`] and [`TIMES`].
+const ROWS: &[Row] = &[
+    Row {
+        name: "etcd_server_has_leader",
+        help: "Whether a leader is known",
+        kind: MetricType::Gauge,
+        value: |reading| reading.has_leader.into(),
+    },
+    Row {
+        name: "etcd_server_is_leader",
+        help: "Whether this node leads",
+        kind: MetricType::Gauge,
+        value: |reading| reading.is_leader.into(),
+    },
+    Row {
+        name: "etcd_server_leader_changes_seen",
+        help: "Leaders that came to be known",
+        kind: MetricType::Counter,
+        value: |reading| reading.leader_changes,
+    },
+    Row {
+        name: "etcd_server_proposals_applied_total",
+        help: "Last entry applied",
+        kind: MetricType::Gauge,
+        value: |reading| reading.applied,
+    },
+    Row {
+        name: "etcd_mvcc_db_total_size_in_bytes",
+        help: "Bytes of stored objects",
+        kind: MetricType::Gauge,
+        value: |reading| reading.usage.0,
+    },
+    Row {
+        name: "etcd_server_quota_backend_bytes",
+        help: "Bytes of stored objects past which writes are refused",
+        kind: MetricType::Gauge,
+        value: |reading| reading.usage.1,
+    },
+    Row {
+        name: "process_resident_memory_bytes",
+        help: "Memory that the process holds",
+        kind: MetricType::Gauge,
+        value: |reading| reading.process.0,
+    },
+    Row {
+        name: "mesh_consensus_term",
+        help: "Newest term seen; rises with every election",
+        kind: MetricType::Gauge,
+        value: |reading| reading.term,
+    },
+    Row {
+        name: "mesh_gossip_members_heard",
+        help: "Other members that are heard",
+        kind: MetricType::Gauge,
+        value: |reading| reading.heard,
+    },
+    Row {
+        name: "mesh_gossip_silences",
+        help: "Members that fell silent",
+        kind: MetricType::Counter,
+        value: |reading| reading.silences,
+    },
+    Row {
+        name: "mesh_dataplane_peers_reached",
+        help: "Other members whose pods are reached",
+        kind: MetricType::Gauge,
+        value: |reading| reading.reached,
+    },
+    Row {
+        name: "mesh_dataplane_withdrawals",
+        help: "Paths that died: endpoints there left this node's Services, unless none or most would have",
+        kind: MetricType::Counter,
+        value: |reading| reading.paths_lost,
+    },
+    Row {
+        name: "mesh_consensus_differing_voters",
+        help: "Voters whose state differs from that of most; anything but 0 is an alarm",
+        kind: MetricType::Gauge,
+        value: |reading| reading.differing,
+    },
+];
+
+/// How long the process computed; the text format appends `_total`.
+const COMPUTED: (&str, &str) = ("process_cpu_seconds", "Processor time that the process used");
+
+/// How far each other member is behind; on the leader only.
+const LAG: (&str, &str) =
+    ("mesh_consensus_lag_entries", "Entries that a member has not got yet, as its leader sees it");
+
+/// Who belongs, and who votes.
+const MEMBER: (&str, &str) = ("mesh_member_heard", "Whether a member is heard, by its part in the quorum");
+
+/// Who leads; nobody where it is missing.
+const LEADER: (&str, &str) = ("mesh_consensus_leader", "1 for the member that leads");
+
+/// A histogram without labels: its name, its help, and where it is.
+type Times = (&'static str, &'static str, fn(&Timings) -> &Histogram);
+
+/// How long disk and state machine take. The state is in memory, so what etcd's backend commits is here an entry of the log.
+const TIMES: &[Times] = &[
+    ("etcd_disk_wal_fsync_duration_seconds", "One sync of the log", |timings| &timings.log_sync),
+    (
+        "etcd_disk_backend_commit_duration_seconds",
+        "From an entry's append until it is on this node's disk",
+        |timings| &timings.log_commit,
+    ),
+    ("etcd_server_apply_duration_seconds", "Applying what was committed together", |timings| &timings.apply),
+    ("etcd_debugging_snap_save_total_duration_seconds", "Writing one snapshot", |timings| &timings.snapshot),
+];
+
+/// Reads whenever it is asked.
+struct Told(Box<dyn Fn() -> Reading + Send + Sync>);
+
+impl fmt::Debug for Told {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Told").finish_non_exhaustive()
+    }
+}
+
+/// What this node tells on its API server's `/metrics`.
+pub(crate) fn collector(context: Arc<Context>) -> Box<dyn Collector> {
+    Box::new(Told(Box::new(move || Reading::of(&context))))
+}
+
+impl Collector for Told {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let reading = (self.0)();
+        for row in ROWS {
+            let metric = encoder.encode_descriptor(row.name, row.help, None, row.kind)?;
+            match row.kind {
+                MetricType::Counter => ConstCounter::new((row.value)(&reading)).encode(metric)?,
+                _ => gauge((row.value)(&reading)).encode(metric)?,
+            }
+        }
+        let (name, help) = COMPUTED;
+        let seconds = ConstCounter::new(reading.process.1 as f64 / 100.0);
+        seconds.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
+        for (name, help, of) in TIMES {
+            of(&reading.timings).encode(encoder.encode_descriptor(name, help, None, MetricType::Histogram)?)?;
+        }
+        let mut family = encoder.encode_descriptor(MEMBER.0, MEMBER.1, None, MetricType::Gauge)?;
+        for (member, role, heard) in &reading.members {
+            let labels = [("member", member.as_str()), ("role", part(*role))];
+            gauge((*heard).into()).encode(family.encode_family(&labels)?)?;
+        }
+        let mut family = encoder.encode_descriptor(LEADER.0, LEADER.1, None, MetricType::Gauge)?;
+        if let Some(leader) = &reading.leader {
+            gauge(1).encode(family.encode_family(&[("member", leader.as_str())])?)?;
+        }
+        let mut family = encoder.encode_descriptor(LAG.0, LAG.1, None, MetricType::Gauge)?;
+        for (member, lag) in &reading.lags {
+            gauge(*lag).encode(family.encode_family(&[("member", member.as_str())])?)?;
+        }
+        Ok(())
+    }
+}
+
+/// As `mesh status -o json` has it.
+fn part(role: Role) -> &'static str {
+    match role {
+        Role::Worker => "worker",
+        Role::Standby => "standby",
+        Role::Voter => "voter",
+    }
+}
+
+fn gauge(value: u64) -> ConstGauge<i64> {
+    ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use prometheus_client::{encoding::text::encode, registry::Registry};
+
+    use super::*;
+
+    const A: NodeId = NodeId(1);
+    const B: NodeId = NodeId(2);
+
+    #[test]
+    fn every_metric_is_told_under_its_name() {
+        let lags = vec![("node-2".to_owned(), 3), ("node-3".to_owned(), 0)];
+        let reading = move || Reading {
+            has_leader: true,
+            is_leader: true,
+            term: 7,
+            applied: 40,
+            lags: lags.clone(),
+            members: vec![("node-1".into(), Role::Voter, true), ("node-4".into(), Role::Worker, false)],
+            leader: Some("node-1".into()),
+            heard: 2,
+            reached: 1,
+            leader_changes: 5,
+            silences: 6,
+            paths_lost: 8,
+            differing: 1,
+            usage: (9, 10),
+            process: (11, 250),
+            timings: Timings::default(),
+        };
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(Told(Box::new(reading))));
+        let mut text = String::new();
+        encode(&mut text, &registry).unwrap();
+        let told = |line: &&str| !line.starts_with('#') && !line.contains("_bucket{") && !line.contains("_sum ");
+        let found: Vec<_> = text.lines().filter(told).collect();
+        let expect = [
+            "etcd_server_has_leader 1",
+            "etcd_server_is_leader 1",
+            "etcd_server_leader_changes_seen_total 5",
+            "etcd_server_proposals_applied_total 40",
+            "etcd_mvcc_db_total_size_in_bytes 9",
+            "etcd_server_quota_backend_bytes 10",
+            "process_resident_memory_bytes 11",
+            "mesh_consensus_term 7",
+            "mesh_gossip_members_heard 2",
+            "mesh_gossip_silences_total 6",
+            "mesh_dataplane_peers_reached 1",
+            "mesh_dataplane_withdrawals_total 8",
+            "mesh_consensus_differing_voters 1",
+            "process_cpu_seconds_total 2.5",
+            "etcd_disk_wal_fsync_duration_seconds_count 0",
+            "etcd_disk_backend_commit_duration_seconds_count 0",
+            "etcd_server_apply_duration_seconds_count 0",
+            "etcd_debugging_snap_save_total_duration_seconds_count 0",
+            r#"mesh_member_heard{member="node-1",role="voter"} 1"#,
+            r#"mesh_member_heard{member="node-4",role="worker"} 0"#,
+            r#"mesh_consensus_leader{member="node-1"} 1"#,
+            r#"mesh_consensus_lag_entries{member="node-2"} 3"#,
+            r#"mesh_consensus_lag_entries{member="node-3"} 0"#,
+        ];
+        assert_eq!(found, expect);
+    }
+
+    #[test]
+    fn the_kernel_tells_what_the_process_uses() {
+        assert_eq!(resident("Name:\tmesh\nVmRSS:\t    2048 kB\n"), Some(2 << 20));
+        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 5 0 0 0 120 30 0 0 20 0 9 0 8 1 2";
+        assert_eq!(computed(stat), Some(150));
+        assert!(process().is_some_and(|(bytes, _)| bytes > 0));
+    }
+
+    #[test]
+    fn a_leader_counts_when_it_comes_to_be_known() {
+        let led_by = |leader| Leadership { leader, ..Leadership::default() };
+        for (before, now, expect) in
+            [(None, Some(A), 1), (Some(A), Some(B), 1), (Some(A), Some(A), 0), (Some(A), None, 0), (None, None, 0)]
+        {
+            assert_eq!(leader_changes(&led_by(before), &led_by(now)), expect, "{before:?} {now:?}");
+        }
+    }
+
+    #[test]
+    fn members_and_paths_count_when_they_are_lost() {
+        assert_eq!([fallen_silent(&[A, B].into(), &[A].into()), fallen_silent(&[A].into(), &[A, B].into())], [1, 0]);
+        let paths = |reached: &[(NodeId, bool)]| Some(reached.iter().copied().collect());
+        let both = paths(&[(A, true), (B, true)]);
+        assert_eq!(paths_lost(&both, &paths(&[(A, false), (B, true)])), 1);
+        // A member that is gone, and a data plane that does not tell, are no dead paths.
+        assert_eq!(
+            [paths_lost(&both, &paths(&[(A, true)])), paths_lost(&both, &None), paths_lost(&None, &both)],
+            [0; 3]
+        );
+    }
+}

@@ -1,0 +1,234 @@
+//! Answers questions about this node's logs: a search, or lines as they are written. Main function: [`answer`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use apiserver::monitoring::RecordsError;
+use bytes::Bytes;
+use futures::stream::{self, BoxStream, FuturesUnordered};
+use futures::{FutureExt, StreamExt};
+use jiff::Timestamp;
+use logs::count::{self, Count};
+use logs::{Answer, Assembler, Line, Question, QuestionError, Sieve, Source, Written};
+use runtime::log::{LogReader, LogWatcher, ReadOptions};
+use serde::Serialize;
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tracing::debug;
+
+use super::Part;
+use super::workers::Workers;
+use crate::context::Context;
+
+/// Searches at once; others wait. Each may take a core.
+static SEARCHES: Workers = Workers::new(2);
+
+/// Compiles the queries that follow logs, and finds their containers.
+static DISCOVERY: Workers = Workers::new(2);
+
+/// Runs the regex filters of those queries.
+static FILTERS: Workers = Workers::new(2);
+
+/// How long a search may read: what it found by then is its answer, and it says so.
+const SEARCH_TIME: Duration = Duration::from_secs(8);
+
+/// Bytes of text in a part of an answer.
+pub(super) const PART_BYTES: usize = 1 << 20;
+
+/// Numbers in one.
+const PART_NUMBERS: usize = 50_000;
+
+/// Containers of this node that one question follows.
+const FOLLOWED_MAX: usize = 500;
+
+/// Parts of what is followed that wait to be sent: who is slow slows readers, not containers.
+const WAITING_MAX: usize = 16;
+
+/// A follower looks for new containers by itself so often; news usually wakes it.
+const RESYNC: Duration = Duration::from_secs(10);
+
+/// Answers a question; nothing where this node runs no pods.
+pub(super) fn answer(context: &Arc<Context>, question: Question) -> BoxStream<'static, Part> {
+    let (root, node) = (context.config.data_dir.join("logs"), context.name.clone());
+    if question.follow {
+        let (watcher, since) = match context.streams.watcher() {
+            Ok(watcher) => (watcher, question.since),
+            Err(error) => return refusal(RecordsError::Failed(error.to_string())),
+        };
+        let following = DISCOVERY.run(move |_| Sieve::new(&question)).map(move |compiled| match compiled {
+            Ok(Ok(sieve)) => {
+                followed(Follower { root, node, sieve: Arc::new(sieve), since, watcher, filtering: Arc::default() })
+            }
+            Ok(Err(error)) => refusal(RecordsError::Invalid(error.to_string())),
+            Err(error) => refusal(error),
+        });
+        return following.flatten_stream().boxed();
+    }
+    searched(move |is_late| logs::search(&root, &node, &question, is_late), |answer| answer.parts(PART_BYTES))
+}
+
+/// Counts lines.
+pub(super) fn counts(context: &Arc<Context>, count: Count) -> BoxStream<'static, Part> {
+    let (root, node) = (context.config.data_dir.join("logs"), context.name.clone());
+    searched(move |is_late| count::count(&root, &node, &count, is_late), |counts| counts.parts(PART_NUMBERS))
+}
+
+/// Queues a search. The function passed to `search` returns true after the deadline, or once the caller has left.
+pub(super) fn searched<T: Serialize + Send + 'static>(
+    search: impl FnOnce(&dyn Fn() -> bool) -> Result<T, QuestionError> + Send + 'static,
+    parts: fn(T) -> Vec<T>,
+) -> BoxStream<'static, Part> {
+    let searching = SEARCHES.run(move |cancelled| {
+        let began = Instant::now();
+        match search(&|| cancelled.is_cancelled() || began.elapsed() > SEARCH_TIME) {
+            Ok(answer) => parts(answer).iter().map(part).collect(),
+            Err(error) => vec![Err(RecordsError::Invalid(error.to_string()))],
+        }
+    });
+    searching.map(|parts| stream::iter(parts.unwrap_or_else(|error| vec![Err(error)]))).flatten_stream().boxed()
+}
+
+fn refusal(error: RecordsError) -> BoxStream<'static, Part> {
+    stream::iter([Err(error)]).boxed()
+}
+
+fn part(answer: &impl Serialize) -> Part {
+    serde_json::to_vec(answer).map(Bytes::from).map_err(|error| RecordsError::Failed(error.to_string()))
+}
+
+/// What follows the logs that a question means.
+#[derive(Clone)]
+struct Follower {
+    root: PathBuf,
+    node: String,
+    sieve: Arc<Sieve>,
+    since: Option<Timestamp>,
+    watcher: LogWatcher,
+    /// Held while lines are filtered, so that a query with many containers queues only one job at a time.
+    filtering: Arc<Mutex<()>>,
+}
+
+/// The first part is empty: it tells that nothing is missed from now on.
+fn followed(follower: Follower) -> BoxStream<'static, Part> {
+    let (parts, waiting) = mpsc::channel(WAITING_MAX);
+    let mut running = JoinSet::new();
+    running.spawn(async move { follower.run(parts).await });
+    // Whoever drops the stream ends the follower with it.
+    stream::unfold((waiting, running), |(mut waiting, running)| async move {
+        let part = waiting.recv().await?;
+        Some((part, (waiting, running)))
+    })
+    .boxed()
+}
+
+impl Follower {
+    async fn run(self, parts: mpsc::Sender<Part>) {
+        let mut watched: BTreeMap<PathBuf, watch::Receiver<()>> = BTreeMap::new();
+        let (mut known, mut reading, mut readers) = (BTreeSet::new(), BTreeSet::new(), JoinSet::new());
+        let mut greeted = false;
+        while !parts.is_closed() {
+            watched.values_mut().for_each(watch::Receiver::mark_unchanged);
+            let Written { logs, mut folders } = self.look().await;
+            for (source, log) in logs {
+                if reading.len() < FOLLOWED_MAX && known.insert(log.clone()) {
+                    reading.insert(log.clone());
+                    readers.spawn(read(self.clone(), source, log, parts.clone()));
+                }
+            }
+            // One that is written to all the time tells of nothing else: it is watched once its container has ended.
+            folders.retain(|folder| !reading.iter().any(|log| log.parent() == Some(folder.as_path())));
+            watched.retain(|folder, _| folders.contains(folder));
+            folders.retain(|folder| !watched.contains_key(folder));
+            let before = watched.len();
+            watched.extend(folders.into_iter().filter_map(|folder| {
+                let changes = self.watcher.watch(&folder).ok()?;
+                Some((folder, changes))
+            }));
+            if watched.len() > before {
+                // What came into them before they were watched.
+                continue;
+            }
+            if !std::mem::replace(&mut greeted, true) && parts.send(part(&Answer::default())).await.is_err() {
+                return;
+            }
+            tokio::select! {
+                () = any_change(&mut watched) => {}
+                Some(ended) = readers.join_next() => {
+                    if let Ok(log) = ended {
+                        reading.remove(&log);
+                    }
+                }
+                () = parts.closed() => {}
+                () = sleep(RESYNC) => {}
+            }
+        }
+    }
+
+    async fn look(&self) -> Written {
+        let (root, node, sieve) = (self.root.clone(), self.node.clone(), self.sieve.clone());
+        DISCOVERY.run(move |_| logs::written(&root, &node, &sieve)).await.unwrap_or_default()
+    }
+}
+
+async fn any_change(watched: &mut BTreeMap<PathBuf, watch::Receiver<()>>) {
+    let mut changes: FuturesUnordered<_> = watched.values_mut().map(watch::Receiver::changed).collect();
+    if changes.next().await.is_none() {
+        std::future::pending().await
+    }
+}
+
+/// Follows one log to the end of its container, and gives it back.
+async fn read(follower: Follower, source: Source, log: PathBuf, parts: mpsc::Sender<Part>) -> PathBuf {
+    let Follower { sieve, since, watcher, filtering, .. } = follower;
+    let options = ReadOptions { follow: true, entries: true, since, ..ReadOptions::default() };
+    let mut reader = match LogReader::open(&log, options, &watcher).await {
+        Ok(reader) => reader,
+        Err(error) => {
+            debug!(log = %log.display(), %error, "log not followed");
+            return log;
+        }
+    };
+    let mut assembler = Assembler::default();
+    while let Ok(Some(entries)) = reader.next().await {
+        let mut lines = Vec::new();
+        let mut take = |time: &[u8], is_error: bool, text: &[u8]| {
+            if sieve.takes_stream(is_error) {
+                lines.push((time.to_vec(), is_error, text.to_vec()));
+            }
+        };
+        entries.split(|byte| *byte == b'\n').for_each(|entry| assembler.push(entry, &mut take));
+        let turn = filtering.lock().await;
+        let lines = filtered(&sieve, lines).await;
+        drop(turn);
+        let sent = match lines {
+            Ok(lines) if lines.is_empty() => continue,
+            Ok(lines) => part(&Answer { sources: vec![source.clone()], lines, ..Answer::default() }),
+            Err(error) => Err(error),
+        };
+        if parts.send(sent).await.is_err() {
+            break;
+        }
+    }
+    log
+}
+
+/// Applies the line filters to lines given as time, whether from stderr, and text. Regexes run off the serving threads.
+async fn filtered(sieve: &Arc<Sieve>, lines: Vec<(Vec<u8>, bool, Vec<u8>)>) -> Result<Vec<Line>, RecordsError> {
+    let (is_slow, sieve) = (sieve.has_regex_filters(), sieve.clone());
+    let filter = move |is_cancelled: &dyn Fn() -> bool| -> Vec<Line> {
+        let lines = lines.into_iter().take_while(|_| !is_cancelled()).filter(|(_, _, text)| sieve.takes_text(text));
+        let line = |(time, is_error, text): (Vec<u8>, bool, Vec<u8>)| {
+            let [time, text] = [time, text].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+            Line { time, source: 0, is_error, text }
+        };
+        lines.map(line).collect()
+    };
+    if is_slow {
+        FILTERS.run(move |cancelled| filter(&|| cancelled.is_cancelled())).await
+    } else {
+        Ok(filter(&|| false))
+    }
+}

@@ -1,0 +1,203 @@
+//! Figures of objects, for the history. Each node tells of its own pods; who leads tells of everything else, pods without a living node
+//! included. Main types: [`Objects`], what there is at a moment, and [`Teller`], which writes down what changed since the last.
+//!
+//! Nothing is held but the last view, which shares with the next all that did not change: a round costs what changed. Once an hour, and when
+//! another node leads, everything is told anew, [`AT_ONCE`] objects at a time.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
+
+use api::kinds::pod::{NODE_INDEX, POD};
+use api::kinds::{config_map::CONFIG_MAP, secret::SECRET};
+use api::meta;
+use apiserver::object;
+use history::{Journal, Labels, Told};
+use kubelet_agent::KubeletContext;
+use serde_json::Value;
+use state_metrics::KINDS;
+use store::{Key, Record, View};
+
+use crate::context::Context;
+use supervisor::Error;
+
+/// What Prometheus would add that asks kube-state-metrics; the same whoever tells, so that a figure goes on when another leads.
+const PLACE: [(&str, &str); 2] = [("instance", "cluster"), ("job", "kube-state-metrics")];
+
+/// Objects whose figures are made before they are written: some hundred kilobytes.
+const AT_ONCE: usize = 500;
+
+/// Kinds that who leads tells of, by the beginning of their keys. How many there are of some says little, and their names are nobody's business;
+/// pods are told by their nodes.
+static REST: LazyLock<Vec<(Key, &state_metrics::Objects)>> = LazyLock::new(|| {
+    let others = [&POD, &CONFIG_MAP, &SECRET];
+    let told = KINDS.iter().filter(|objects| !others.iter().any(|kind| std::ptr::eq(objects.kind, *kind)));
+    told.map(|objects| (object::prefix(objects.kind, ""), objects)).collect()
+});
+
+/// What is told of pods.
+static PODS: LazyLock<Option<&state_metrics::Objects>> =
+    LazyLock::new(|| KINDS.iter().find(|objects| std::ptr::eq(objects.kind, &POD)));
+
+/// What there is to tell of at one moment.
+#[derive(Debug, Default)]
+pub(super) struct Objects {
+    /// This node's, by uid.
+    pods: BTreeMap<String, Arc<Value>>,
+    /// Where this node leads: pods whose node tells nothing, or that have none.
+    lost: BTreeMap<Key, Arc<Record>>,
+    /// All objects, where this node leads.
+    rest: Option<View>,
+}
+
+impl Objects {
+    /// What there is now.
+    pub(super) async fn now(context: &Context, kubelet: &KubeletContext) -> Result<Self, Error> {
+        let pods = kubelet.pods.list().into_iter().map(|pod| (meta::uid(&pod).to_owned(), pod)).collect();
+        if context.leading().is_none() {
+            return Ok(Self { pods, ..Self::default() });
+        }
+        let view = context.view().await?;
+        let peers = context.peers.load();
+        let is_silent =
+            |peer: &&Arc<net_cluster::Peer>| peer.id != context.id() && context.liveness.silence(peer.id).is_some();
+        let silent = peers.iter().filter(is_silent).map(|peer| peer.name.as_str());
+        Ok(Self { pods, ..Self::led(view, silent) })
+    }
+
+    /// What a leader tells of; these nodes tell nothing themselves.
+    fn led<'a>(view: View, silent: impl Iterator<Item = &'a str>) -> Self {
+        // The empty name is that of pods without a node.
+        let nodes = silent.chain([""]);
+        let lost = nodes.flat_map(|node| view.by_index(NODE_INDEX, node)).map(|pod| (pod.key.clone(), pod.clone()));
+        Self { lost: lost.collect(), pods: BTreeMap::new(), rest: Some(view) }
+    }
+
+    /// What is to be told where `before` was told last; of everything, if nothing was.
+    fn since<'a>(&'a self, before: Option<&'a Self>) -> impl Iterator<Item = Told> + 'a {
+        let pods = changed(before.map(|before| &before.pods), &self.pods)
+            .map(|(uid, pod)| told(uid, *PODS, pod.map(|pod| Value::clone(pod)).as_ref()));
+        let lost = changed(before.map(|before| &before.lost), &self.lost)
+            .map(|(key, pod)| told(key, *PODS, pod.map(|pod| object::served(&POD, pod)).as_ref()));
+        let view = self.rest.as_ref();
+        let known = before.and_then(|before| before.rest.as_ref()).zip(view);
+        let rest = known.into_iter().flat_map(|(before, now)| now.changes(before)).filter_map(|(old, new)| {
+            let key = &new.or(old)?.key;
+            let (_, objects) = REST.iter().find(|(prefix, _)| key.starts_with(&**prefix))?;
+            Some(told(key, Some(objects), new.map(|new| object::served(objects.kind, new)).as_ref()))
+        });
+        let all = view.filter(|_| known.is_none()).into_iter().flat_map(|view| {
+            REST.iter().flat_map(|(prefix, objects)| {
+                let of = |record: &Arc<Record>| {
+                    told(&record.key, Some(objects), Some(&object::served(objects.kind, record)))
+                };
+                view.range(prefix, None).map(of)
+            })
+        });
+        pods.chain(lost).chain(rest).chain(all)
+    }
+}
+
+/// Keys that have another value than before, or none any more.
+fn changed<'a, K: Ord, V: PartialEq>(
+    before: Option<&'a BTreeMap<K, V>>,
+    now: &'a BTreeMap<K, V>,
+) -> impl Iterator<Item = (&'a K, Option<&'a V>)> {
+    let is_new = move |(key, value): &(&K, &V)| before.and_then(|before| before.get(key)) != Some(value);
+    let gone = before.into_iter().flatten().filter(|(key, _)| !now.contains_key(key)).map(|(key, _)| (key, None));
+    gone.chain(now.iter().filter(is_new).map(|(key, value)| (key, Some(value))))
+}
+
+/// The figures of an object; none where it is gone.
+fn told(subject: &str, objects: Option<&state_metrics::Objects>, object: Option<&Value>) -> Told {
+    let mut figures = Vec::new();
+    if let Some((objects, object)) = objects.zip(object) {
+        let names: Vec<&str> = objects.families().map(|family| family.name).collect();
+        objects.tell(object, |place, labels, value| {
+            let own = labels.iter().copied().filter(|(_, value)| !value.is_empty());
+            let all = PLACE.into_iter().chain([("__name__", names[place])]).chain(own);
+            let mut all: Labels = all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+            all.sort();
+            figures.push((all, value));
+        });
+    }
+    Told { subject: subject.to_owned(), figures }
+}
+
+/// Writes down what objects say.
+#[derive(Debug)]
+pub(super) struct Teller {
+    journal: Journal,
+    /// What was told last.
+    last: Option<Objects>,
+}
+
+impl Teller {
+    /// Writes beside the other figures in this folder.
+    pub(super) fn new(folder: PathBuf) -> Self {
+        Self { journal: Journal::new(folder), last: None }
+    }
+
+    /// Tells what is so from this moment on; returns of how many objects something had to be told.
+    ///
+    /// # Errors
+    /// What the disk says; the next moment tells everything.
+    pub(super) fn tell(&mut self, at: i64, now: Objects) -> std::io::Result<usize> {
+        let leads = now.rest.is_some();
+        // What another leader tells by now must not go on here.
+        let before = self.last.take().filter(|last| last.rest.is_some() == leads && !self.journal.begins(at));
+        let mut changes = now.since(before.as_ref()).peekable();
+        let (mut anew, mut count) = (before.is_none(), 0);
+        while anew || changes.peek().is_some() {
+            let some: Vec<Told> = changes.by_ref().take(AT_ONCE).collect();
+            count += some.len();
+            self.journal.append(at, std::mem::take(&mut anew), &some)?;
+        }
+        drop(changes);
+        self.last = Some(now);
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::kinds::{Kind, service::SERVICE};
+    use serde_json::json;
+    use store::{Command, Entry, Op, RequestId, State};
+
+    use super::*;
+
+    fn write(state: &mut State, ops: Vec<Op>) {
+        let index = state.applied().index + 1;
+        state.apply(Entry { index, term: 1 }, &Command { request: RequestId(index.into()), guards: vec![], ops });
+    }
+
+    fn put(kind: &'static Kind, name: &str, spec: Value) -> Op {
+        let object = json!({ "apiVersion": "v1", "kind": kind.kind, "metadata": { "name": name, "namespace": "d" }, "spec": spec });
+        object::put(kind, object::key(kind, "d", name), &object)
+    }
+
+    #[test]
+    fn a_round_reads_what_changed() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (mut state, mut teller) = (State::default(), Teller::new(folder.path().to_owned()));
+        let service = |at: usize, kind: &str| put(&SERVICE, &format!("s{at}"), json!({ "type": kind }));
+        write(&mut state, (0..20_000).map(|at| service(at, "ClusterIP")).collect());
+        let mut round = |state: &State, at, silent: &[&str]| {
+            teller.tell(at, Objects::led(state.view(), silent.iter().copied())).expect("tells")
+        };
+        assert_eq!(round(&state, 0, &[]), 20_000, "past any limit");
+        assert_eq!(round(&state, 30_000, &[]), 0, "at rest");
+        write(&mut state, vec![service(7, "NodePort"), Op::Delete(object::key(&SERVICE, "d", "s9"))]);
+        write(
+            &mut state,
+            vec![put(&SECRET, "x", json!({})), put(&POD, "a", json!({ "nodeName": "n" })), put(&POD, "b", json!({}))],
+        );
+        assert_eq!(round(&state, 60_000, &[]), 3, "two Services and the pod without a node");
+        assert_eq!(round(&state, 90_000, &["n"]), 1, "its node fell silent");
+        assert_eq!(round(&state, 120_000, &[]), 1, "and tells again");
+        assert_eq!(round(&state, 3_600_000, &[]), 20_000, "an hour begins with everything");
+        let follows = teller.tell(3_630_000, Objects::default()).expect("tells");
+        assert_eq!((follows, teller.last.is_some_and(|last| last.rest.is_none())), (0, true), "another leads");
+    }
+}

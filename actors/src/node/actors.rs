@@ -1,0 +1,96 @@
+//! The actors of the control process. To add one, add an entry to [`ACTORS`].
+//!
+//! The individual controllers are listed in the `controllers` crate, and the kubelet starts its own actors.
+
+use std::sync::Arc;
+
+use store::Scope;
+use supervisor::{ActorSystem, Handle, Rules, Work};
+
+use crate::context::Context;
+use crate::controllers::{self, Queues, acme, autoscaler, certificate_requests, event_expiry};
+use crate::membership::{peers, voters};
+use crate::pki::secret_tokens;
+use crate::proxy::routes;
+use crate::store::audit;
+use crate::{api, dataplane, kubelet, scheduler};
+
+/// How to start one actor, and what wakes it.
+pub(super) struct Actor {
+    pub(super) start: fn(&Parts<'_>) -> Handle<()>,
+    /// In addition, every actor wakes when the membership, the leader or the cluster key changes.
+    pub(super) wakes_on: &'static [Trigger],
+}
+
+/// A change that wakes an actor.
+pub(super) enum Trigger {
+    /// A write to this part of the store.
+    Store(fn() -> Scope),
+    /// A change to the set of certificates that Ingresses and Gateways request.
+    AcmeRequests,
+    /// A member becoming reachable or unreachable.
+    Liveness,
+}
+
+/// The actors, in the order in which they start and stop.
+pub(super) const ACTORS: &[Actor] = &[
+    Actor { start: |node| node.host(peers::rules(), peers::Peers::new), wakes_on: &[] },
+    Actor { start: |node| node.host(api::rules(), api::Api::new), wakes_on: &[] },
+    Actor {
+        start: |node| node.host(voters::RULES, |context| voters::Voters::new(context.clone(), context.liveness.live())),
+        wakes_on: &[Trigger::Liveness],
+    },
+    Actor { start: |node| node.host_with_queues(controllers::feed_rules(), controllers::Feed::new), wakes_on: &[] },
+    Actor { start: |node| node.host(scheduler::rules(), scheduler::Scheduler::new), wakes_on: &[] },
+    Actor { start: |node| node.host(audit::RULES, audit::Audit::new), wakes_on: &[] },
+    Actor { start: |node| node.host(event_expiry::rules(), event_expiry::EventExpiry::new), wakes_on: &[] },
+    Actor { start: |node| node.host(secret_tokens::RULES, secret_tokens::SecretTokens::new), wakes_on: &[] },
+    Actor {
+        start: |node| node.host(certificate_requests::rules(), certificate_requests::CertificateRequests),
+        wakes_on: &[Trigger::Store(certificate_requests::scope)],
+    },
+    Actor {
+        start: |node| node.host(autoscaler::rules(), autoscaler::Autoscaler::new),
+        wakes_on: &[Trigger::Store(autoscaler::scope)],
+    },
+    Actor { start: |node| node.host_with_queues(routes::rules(), routes::Routes::new), wakes_on: &[] },
+    Actor {
+        start: |node| node.host(acme::rules(), acme::Acme::new),
+        wakes_on: &[Trigger::Store(acme::scope), Trigger::AcmeRequests],
+    },
+];
+
+/// Starts the actor that feeds the data plane. It is not in the table because only nodes with a kubelet run it.
+pub(super) fn start_feeder(node: &Parts<'_>, running: &kubelet_agent::Running) -> Handle<()> {
+    let (api, kubelet) = (kubelet::api(node.context), running.context.clone());
+    node.host(dataplane::feeder::rules(), move |context| dataplane::Feeder::new(context, &api, kubelet.clone()))
+}
+
+/// The parts of a node that actors are built from.
+pub(super) struct Parts<'a> {
+    pub(super) system: &'a ActorSystem,
+    pub(super) context: &'a Arc<Context>,
+    pub(super) queues: &'a Queues,
+}
+
+impl Parts<'_> {
+    /// Starts a supervised actor. `build` is called again whenever the actor restarts.
+    fn host<W: Work<Key = ()>>(
+        &self,
+        rules: Rules<()>,
+        build: impl Fn(Arc<Context>) -> W + Send + Sync + 'static,
+    ) -> Handle<()> {
+        let context = self.context.clone();
+        self.system.host(rules, move || build(context.clone()))
+    }
+
+    /// Starts a supervised actor that also enqueues work for the controllers.
+    fn host_with_queues<W: Work<Key = ()>>(
+        &self,
+        rules: Rules<()>,
+        build: fn(Arc<Context>, Queues) -> W,
+    ) -> Handle<()> {
+        let queues = self.queues.clone();
+        self.host(rules, move |context| build(context, queues.clone()))
+    }
+}

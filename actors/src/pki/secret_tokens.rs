@@ -1,0 +1,164 @@
+//! Signs the tokens that lie in Secrets (`kubernetes.io/service-account-token`) anew once another key signs tokens: they have no end,
+//! so nobody else would, and they end with their key. Runs on the leader. Main type: [`SecretTokens`].
+//!
+//! Secrets without a token are the `service-account-token` controller's. Those that are immutable stay as they are;
+//! [`crate::rotation::needs`] names them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::read::is_true;
+use api::kinds::secret::{ACCOUNT_UID, SECRET, TOKEN, decoded};
+use api::meta;
+use apiserver::{Client, object};
+use auth::User;
+use auth::token::Signer;
+use futures::future::BoxFuture;
+use membership::trust;
+use net_cluster::KeyFingerprint;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use store::View;
+use tracing::info;
+
+use crate::context::{Context, unix_now};
+use crate::{context::feed::SIGNED_SECONDS, pki::secrets::Secrets};
+use supervisor::{Error, Next, Rules, Work};
+
+/// As whom: the controller that fills these Secrets, with its rights.
+const ACCOUNT: (&str, &str) = ("kube-system", "service-account-token-controller");
+
+/// Field manager, as that of the controllers.
+const MANAGER: &str = "kube-controller-manager";
+
+/// How often all are looked at while authorities are replaced: one may have been written back with its old token.
+const PERIOD: Duration = Duration::from_secs(30);
+
+/// How the host treats [`SecretTokens`]. Each write waits for one commit; what was signed stays so if it takes longer.
+pub(crate) const RULES: Rules<()> = Rules { name: "secret-tokens", deadline: Duration::from_secs(120), resync: None };
+
+/// See the file's head.
+pub(crate) struct SecretTokens {
+    context: Arc<Context>,
+    /// The key by which all were found signed, once it has no successor.
+    settled: Mutex<Option<KeyFingerprint>>,
+}
+
+impl SecretTokens {
+    /// Acts for the node of this context.
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        Self { context, settled: Mutex::default() }
+    }
+
+    async fn renew(&self) -> Result<Next, Error> {
+        let Some(term) = self.context.leading() else {
+            *self.settled.lock() = None;
+            return Ok(Next::Done);
+        };
+        let view = self.context.view().await?;
+        let rotation = trust::rotation(&view);
+        if rotation.is_none() && trust::authorities(&view).is_none() {
+            return Ok(Next::Done); // there was never another key
+        }
+        // Until then, not all API servers take what the new key signs.
+        let left = rotation.map_or(0, |rotation| rotation.begun + SIGNED_SECONDS - unix_now());
+        if let Some(left) = u64::try_from(left).ok().filter(|left| *left > 0) {
+            return Ok(Next::After(Duration::from_secs(left).min(PERIOD)));
+        }
+        let held = self.context.cluster_key.borrow().clone().ok_or("this node holds no secrets of the cluster")?;
+        let secrets = Secrets::open(&view, &held)?;
+        let key = secrets.token_keys(clock::system()).0;
+        if *self.settled.lock() == Some(key.fingerprint()) {
+            return Ok(Next::Done);
+        }
+        let signer = Signer::from_pem(&key.to_pem(), "")?;
+        self.sign(&signer, signed_by_others(&view, &signer), term).await?;
+        *self.settled.lock() = rotation.is_none().then(|| key.fingerprint());
+        Ok(if rotation.is_some() { Next::After(PERIOD) } else { Next::Done })
+    }
+
+    /// Signs all that can be; one that cannot holds up no other, and is tried again.
+    async fn sign(&self, signer: &Signer, secrets: Vec<Value>, term: u64) -> Result<(), Error> {
+        // One without its account's uid is completed by the controller first.
+        let ready = |secret: &Value| {
+            let uid = meta::annotation(secret, ACCOUNT_UID).unwrap_or_default();
+            !uid.is_empty() && !is_true(secret, "/immutable") && !meta::is_being_deleted(secret)
+        };
+        let secrets: Vec<Value> = secrets.into_iter().filter(ready).collect();
+        if secrets.is_empty() {
+            return Ok(());
+        }
+        let serving = self.context.api.borrow().clone().ok_or("the API server does not run yet")?;
+        let client = serving.server.client().of(User::service_account(ACCOUNT.0, ACCOUNT.1, ""), MANAGER).fenced(term);
+        let (all, mut failed) = (secrets.len(), None);
+        for secret in secrets {
+            failed = sign_one(&client, signer, secret).await.err().or(failed);
+        }
+        if let Some(error) = failed {
+            return Err(error);
+        }
+        info!(secrets = all, "the tokens in Secrets are signed by the new key");
+        Ok(())
+    }
+}
+
+async fn sign_one(client: &Client, signer: &Signer, mut secret: Value) -> Result<(), Error> {
+    secret["stringData"] = json!({ "token": signer.mint_for(&secret)? });
+    client.update(&SECRET, "", &secret).await?;
+    Ok(())
+}
+
+/// The Secrets with a ServiceAccount's token that another key has signed. What is no signed token is its author's business.
+pub(crate) fn signed_by_others(view: &View, signer: &Signer) -> Vec<Value> {
+    let prefix = object::prefix(&SECRET, "");
+    // By the stored field: other Secrets may be many and large.
+    let tokens = view.range(&prefix, None).filter(|record| record.fields.iter().any(|(_, value)| &**value == TOKEN));
+    let is_others = |secret: &Value| {
+        let token = String::from_utf8(decoded(secret, "token").unwrap_or_default()).unwrap_or_default();
+        token.split('.').count() == 3 && !signer.is_named_by(&token)
+    };
+    tokens.map(|record| object::decode(record)).filter(is_others).collect()
+}
+
+impl Work for SecretTokens {
+    type Key = ();
+
+    fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(self.renew())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::kinds::secret::ACCOUNT_NAME;
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
+    use net_cluster::KeyPairP256;
+    use store::{Command, Entry, RequestId, State};
+
+    use super::*;
+
+    #[test]
+    fn only_tokens_of_another_key_are_signed_anew() {
+        let signer = || Signer::from_pem(&KeyPairP256::generate().unwrap().to_pem(), "").unwrap();
+        let (old, new, mut state) = (signer(), signer(), State::default());
+        let mut add = |name: &str, kind: &str, signed_by: Option<&Signer>| {
+            let annotations = json!({ ACCOUNT_NAME: "robot", ACCOUNT_UID: "u" });
+            let mut secret = json!({
+                "apiVersion": "v1", "kind": "Secret", "type": kind,
+                "metadata": { "name": name, "namespace": "d", "annotations": annotations },
+            });
+            let token = signed_by.map_or("by hand".to_owned(), |signer| signer.mint_for(&secret).unwrap());
+            secret["data"] = json!({ "token": STANDARD.encode(token) });
+            let index = state.applied().index + 1;
+            let ops = vec![object::put(&SECRET, object::key(&SECRET, "d", name), &secret)];
+            state.apply(Entry { index, term: 1 }, &Command { request: RequestId(index.into()), guards: vec![], ops });
+        };
+        add("old", TOKEN, Some(&old));
+        add("new", TOKEN, Some(&new));
+        add("other", "Opaque", Some(&old));
+        add("odd", TOKEN, None);
+        let found = signed_by_others(&state.view(), &new);
+        assert_eq!(found.iter().map(meta::name).collect::<Vec<_>>(), ["old"]);
+    }
+}

@@ -1,0 +1,113 @@
+//! Kubeconfigs: a client certificate with all that `kubectl` needs beside it.
+
+use std::time::{Duration, SystemTime};
+
+use net_cluster::ca::Profile;
+
+use super::{CERTIFICATE_VALIDITY, Secrets, SecretsError, pem};
+
+/// The user of a plain `mesh kubeconfig`, as kubeadm names it.
+const ADMIN_USER: &str = "kubernetes-admin";
+
+/// The group that RBAC lets do everything.
+const ADMIN_GROUP: &str = "system:masters";
+
+/// Whom a kubeconfig makes its holder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Holder {
+    /// User name.
+    pub user: String,
+    /// Groups.
+    pub groups: Vec<String>,
+    /// How long its certificate lives.
+    pub validity: Duration,
+}
+
+impl Holder {
+    /// The cluster's administrator, for a year.
+    pub fn administrator() -> Self {
+        Self { user: ADMIN_USER.into(), groups: vec![ADMIN_GROUP.into()], validity: CERTIFICATE_VALIDITY }
+    }
+
+    /// What the kubeconfig calls it.
+    fn label(&self) -> String {
+        match self.user == ADMIN_USER {
+            true => "admin@mesh".into(),
+            // Quoted: any printable ASCII may be in a user's name, and some of it means something in YAML.
+            false => serde_json::Value::from(format!("{}@mesh", self.user)).to_string(),
+        }
+    }
+}
+
+impl Secrets {
+    /// A kubeconfig for this holder, naming this server (`https://host:port`). Each of `others`, a node and its server, is a context of
+    /// its own, for when that one is down. It outlives a replacement of the authorities that is under way.
+    ///
+    /// # Errors
+    /// [`SecretsError::Authority`].
+    pub fn kubeconfig(
+        &self,
+        server: &str,
+        others: &[(String, String)],
+        holder: &Holder,
+        now: SystemTime,
+    ) -> Result<String, SecretsError> {
+        let profile = Profile::Client { user: holder.user.clone(), groups: holder.groups.clone() };
+        let signer = self.next.as_ref().map_or(&self.api, |next| &next.secrets.api);
+        let issued = signer.issue(&profile, now, holder.validity)?;
+        let authority = base64(&self.api_authority_pem());
+        let certificate = base64(&pem("CERTIFICATE", &issued.certificate));
+        let key = base64(&issued.key.to_pem());
+        let label = holder.label();
+        let first = ("mesh".to_owned(), server);
+        let others = others.iter().map(|(node, server)| (format!("mesh-{node}"), server.as_str()));
+        let (mut clusters, mut contexts) = (String::new(), String::new());
+        for (name, server) in std::iter::once(first).chain(others) {
+            clusters += &format!(
+                "- name: {name}\n  cluster:\n    server: {server}\n    certificate-authority-data: {authority}\n"
+            );
+            contexts += &format!("- name: {name}\n  context:\n    cluster: {name}\n    user: {label}\n");
+        }
+        Ok(format!(
+            "apiVersion: v1\nkind: Config\nclusters:\n{clusters}users:\n- name: {label}\n  user:\n    \
+             client-certificate-data: {certificate}\n    client-key-data: {key}\ncontexts:\n{contexts}current-context: mesh\n"
+        ))
+    }
+}
+
+fn base64(text: &str) -> String {
+    use base64::Engine;
+    base64::engine::general_purpose::STANDARD.encode(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn kubeconfig(holder: &Holder) -> String {
+        let secrets = Secrets::create("c", SystemTime::now()).unwrap();
+        let others = [("n2".to_owned(), "https://127.0.0.2:6443".to_owned())];
+        secrets.kubeconfig("https://127.0.0.1:6443", &others, holder, SystemTime::now()).unwrap()
+    }
+
+    #[test]
+    fn a_kubeconfig_holds_what_kubectl_needs() {
+        let text = kubeconfig(&Holder::administrator());
+        for part in [
+            "server: https://127.0.0.1:6443",
+            "client-key-data: LS0tLS1CRUdJTiB",
+            "    user: admin@mesh\n",
+            "current-context: mesh\n",
+            "- name: mesh-n2\n  cluster:\n    server: https://127.0.0.2:6443\n",
+            "    cluster: mesh-n2\n    user: admin@mesh\n",
+        ] {
+            assert!(text.contains(part), "{part} is missing in {text}");
+        }
+    }
+
+    #[test]
+    fn a_kubeconfig_names_its_holder() {
+        let holder = Holder { user: "ann:#'".into(), groups: vec!["dev".into()], ..Holder::administrator() };
+        assert!(kubeconfig(&holder).contains("- name: \"ann:#'@mesh\"\n"));
+    }
+}

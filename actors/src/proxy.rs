@@ -1,0 +1,12 @@
+//! Service and ingress traffic: nftables rules, network policies, the overlay, load balancers and ingress routes.
+//!
+//! Everything here runs in the data plane process, except `routes`, which prepares its input in the control process.
+
+pub(crate) mod announcer;
+pub(crate) mod health;
+pub(crate) mod ingress;
+pub(crate) mod knowledge;
+pub(crate) mod overlay;
+pub(crate) mod policies;
+pub mod routes;
+pub(crate) mod services;

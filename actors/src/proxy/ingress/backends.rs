@@ -1,0 +1,136 @@
+//! Services that routes name, and their endpoints; the others are passed over unread. Main type: [`Backends`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use api::kinds::read::{items, text};
+use ingress::Place;
+use net_pod::dataplane::ObjectKind;
+use net_pod::dataplane::wire::ObjectRef;
+use net_pod::services::choose::{Candidate, Choice, Policy, choose};
+use net_pod::services::{Protocol, Slice, Topology};
+use routing::source::Speaks;
+use routing::{Name, Port};
+use serde_json::Value;
+use tracing::warn;
+
+use crate::proxy::knowledge::Knowledge;
+
+/// See the file's head.
+#[derive(Default)]
+pub(super) struct Backends {
+    /// Those that routes name, with their ports where they are there.
+    services: BTreeMap<Name, Vec<ServicePort>>,
+    slices: BTreeMap<ObjectRef, Slice>,
+}
+
+struct ServicePort {
+    name: String,
+    number: u16,
+    speaks: Option<Speaks>,
+}
+
+impl Backends {
+    /// Knows these Services and no others. Tells whether that is news.
+    pub(super) fn want(&mut self, wanted: BTreeSet<Name>, knowledge: &Knowledge) -> bool {
+        let before: BTreeSet<Name> = self.services.keys().cloned().collect();
+        if before == wanted {
+            return false;
+        }
+        self.services.retain(|name, _| wanted.contains(name));
+        let new: Vec<Name> = wanted.difference(&before).cloned().collect();
+        let namespaces: BTreeSet<&str> = new.iter().map(|name| name.namespace.as_str()).collect();
+        self.services.extend(new.iter().map(|name| (name.clone(), Vec::new())));
+        for namespace in namespaces {
+            for kind in [ObjectKind::Service, ObjectKind::EndpointSlice] {
+                knowledge.objects(kind, namespace).iter().for_each(|(object, json)| _ = self.take(object, Some(json)));
+            }
+        }
+        let services = &self.services;
+        self.slices.retain(|object, slice| services.contains_key(&Name::new(&object.namespace, &slice.service)));
+        true
+    }
+
+    /// Takes note of a Service or slice as it is now. Tells whether it concerns a route.
+    pub(super) fn take(&mut self, object: &ObjectRef, json: Option<&[u8]>) -> bool {
+        if self.services.is_empty() {
+            return false;
+        }
+        if object.kind == ObjectKind::Service {
+            let Some(ports) = self.services.get_mut(&Name::new(&object.namespace, &object.name)) else { return false };
+            *ports = json.map(ports_of).unwrap_or_default();
+            return true;
+        }
+        let known = self.slices.remove(object).is_some();
+        let slice = json.map(Slice::read_any).transpose().map(Option::flatten);
+        let slice = slice.unwrap_or_else(|error| {
+            warn!(%error, name = object.name, "endpoints are not asked");
+            None
+        });
+        let wanted = |slice: &Slice| self.services.contains_key(&Name::new(&object.namespace, &slice.service));
+        let slice = slice.filter(wanted);
+        let concerned = known || slice.is_some();
+        self.slices.extend(slice.map(|slice| (object.clone(), slice)));
+        concerned
+    }
+
+    /// Where each port leads from here, by number and by name.
+    pub(super) fn places(&self, around: &Topology) -> BTreeMap<(Name, Port), Vec<Place>> {
+        let mut slices: BTreeMap<Name, Vec<&Slice>> = BTreeMap::new();
+        for (object, slice) in &self.slices {
+            slices.entry(Name::new(&object.namespace, &slice.service)).or_default().push(slice);
+        }
+        let mut places = BTreeMap::new();
+        for (service, ports) in &self.services {
+            let slices = slices.get(service).map(Vec::as_slice).unwrap_or_default();
+            for port in ports {
+                let endpoints = endpoints(slices, &port.name, around);
+                let found: Vec<_> =
+                    endpoints.into_iter().map(|address| Place { address, speaks: port.speaks }).collect();
+                places.insert((service.clone(), Port::Name(port.name.clone())), found.clone());
+                places.insert((service.clone(), Port::Number(port.number)), found);
+            }
+        }
+        places
+    }
+}
+
+fn ports_of(json: &[u8]) -> Vec<ServicePort> {
+    let service: Value = serde_json::from_slice(json).unwrap_or_default();
+    // Where such a name leads is its author's to choose: to the node itself, among others.
+    if text(&service, "/spec/type") == "ExternalName" {
+        return Vec::new();
+    }
+    let tcp = items(&service, "/spec/ports").iter().filter(|port| ["", "TCP"].contains(&text(port, "/protocol")));
+    let port = |port: &Value| ServicePort {
+        name: text(port, "/name").to_owned(),
+        number: port.get("port").and_then(Value::as_u64).and_then(|port| port.try_into().ok()).unwrap_or_default(),
+        speaks: match text(port, "/appProtocol") {
+            "kubernetes.io/h2c" => Some(Speaks::H2c),
+            "https" | "HTTPS" | "kubernetes.io/wss" => Some(Speaks::Https),
+            _ => None,
+        },
+    };
+    tcp.map(port).collect()
+}
+
+/// As a Service's address leads to them; of two families that of which there are more nodes' pods: each pod once.
+fn endpoints(slices: &[&Slice], port: &str, around: &Topology) -> Vec<SocketAddr> {
+    let mut families: [Vec<Candidate<'_>>; 2] = Default::default();
+    for slice in slices {
+        let fits = |one: &&net_pod::services::objects::SlicePort| {
+            one.name.as_deref().unwrap_or_default() == port && one.protocol.unwrap_or_default() == Protocol::Tcp
+        };
+        let Some(number) = slice.ports.iter().find(fits).and_then(|one| one.port) else { continue };
+        for endpoint in &slice.endpoints {
+            let family = usize::from(endpoint.address.is_ipv6());
+            families[family].push((SocketAddr::new(endpoint.address, number), endpoint));
+        }
+    }
+    let [four, six] = families;
+    let candidates = if six.len() > four.len() { six } else { four };
+    match choose(&candidates, Policy::Cluster, around) {
+        Choice::Endpoints(all) => all,
+        Choice::Nowhere | Choice::NotHere => Vec::new(),
+    }
+}

@@ -1,0 +1,57 @@
+//! Policies of administrators among what nodes are told. There are few, so one that changes has all read again. Main type: [`Policies`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use api::key::Parts;
+use api::kinds::node::NODE;
+use api::meta;
+use apiserver::object;
+use net_pod::dataplane::ObjectKind;
+use net_pod::dataplane::wire::ObjectRef;
+use network_policy::cluster;
+use serde_json::Value;
+use store::{Event, Record, View};
+
+/// What is known of them.
+#[derive(Debug, Default)]
+pub(super) struct Policies {
+    told: BTreeSet<ObjectRef>,
+    /// Whether some mean nodes by their labels.
+    name_nodes: bool,
+}
+
+impl Policies {
+    /// Whether a change may change what nodes are told of them.
+    pub(super) fn is_concerned(&self, parts: &Parts<'_>, event: &Event) -> bool {
+        let is_node = self.name_nodes && parts.group.is_empty() && parts.plural == NODE.plural;
+        parts.group == cluster::GROUP || (is_node && looked_at(&event.old) != looked_at(&event.new))
+    }
+
+    /// All, and which there were.
+    pub(super) fn read(&mut self, view: &View) -> (BTreeMap<ObjectRef, Vec<u8>>, BTreeSet<ObjectRef>) {
+        let prefix = format!("{}/", cluster::GROUP);
+        let records = view.range(&prefix, None);
+        let mut policies: Vec<Value> = records.filter_map(|record| cluster::told(&object::decode(record))).collect();
+        self.name_nodes = policies.iter().any(cluster::names_nodes);
+        if self.name_nodes {
+            let prefix = object::prefix(&NODE, "");
+            let nodes: Vec<Value> = view.range(&prefix, None).map(|record| object::decode(record)).collect();
+            policies.iter_mut().for_each(|policy| cluster::resolve_nodes(policy, &nodes));
+        }
+        let now = policies.into_iter().map(|policy| {
+            let name = format!("{} {}", meta::kind(&policy), meta::name(&policy));
+            let object = ObjectRef { kind: ObjectKind::ClusterPolicy, namespace: String::new(), name };
+            (object, policy.to_string().into_bytes())
+        });
+        let now: BTreeMap<_, _> = now.collect();
+        let before = std::mem::replace(&mut self.told, now.keys().cloned().collect());
+        (now, before)
+    }
+}
+
+/// What policies may go by of a node.
+fn looked_at(record: &Option<Arc<Record>>) -> Option<(Value, Value)> {
+    let node = record.as_ref().map(|record| object::decode(record))?;
+    Some((node["metadata"]["labels"].clone(), node["status"]["addresses"].clone()))
+}

@@ -1,0 +1,321 @@
+//! What this node's state says of requests from outside, kept change by change: a change costs what hangs on it. Main type: [`Reader`].
+
+use std::collections::BTreeSet;
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::sync::Arc;
+
+use api::kinds::{
+    Kind, config_map::CONFIG_MAP, ingress::INGRESS, ingress_class::INGRESS_CLASS, node::NODE, read::text,
+    secret::SECRET, secret::decoded as part_of,
+};
+use api::meta;
+use apiserver::object;
+use controllers::View as _;
+use controllers::gateway::{Seen, looked_at};
+use net_pod::dataplane::ObjectKind;
+use net_pod::dataplane::wire::ObjectRef;
+use routing::acme::{self, Wishes};
+use routing::claims::{self as sharing, Claim, Sharing};
+use routing::gateway::{GROUP, Judge, Key};
+use routing::registry::{Registry, Rejection};
+use routing::{Name, Source, ingress};
+use serde_json::{Value, json};
+use store::{Event, Record, View};
+use tracing::warn;
+
+use super::claims::{self, CLAIMS, ENFORCED};
+use super::policies::Policies;
+use super::{ExcludedNodes, workers};
+use crate::context::Published;
+use crate::controllers::snapshot::Snapshot;
+use crate::{
+    context::Wanted,
+    controllers::acme::{ACCOUNT, NAMESPACE},
+};
+
+/// Objects to look at.
+#[derive(Debug, Default)]
+pub(super) struct Changed {
+    ingresses: BTreeSet<Name>,
+    classes: bool,
+    policies: bool,
+    others: BTreeSet<Key>,
+    /// Stored host claims, by their keys.
+    claims: BTreeMap<store::Key, Claim>,
+    /// The shared hosts, or whether ownership is enforced.
+    ownership: bool,
+    /// Which members may serve.
+    pub(super) workers: bool,
+}
+
+impl Changed {
+    /// All there is.
+    pub(super) fn all(view: &View) -> Self {
+        let mut all = Self { classes: true, policies: true, ownership: true, workers: true, ..Self::default() };
+        for record in view.range(&format!("{GROUP}/"), None) {
+            let parts = api::key::parse(&record.key);
+            all.others.extend(parts.and_then(|parts| Key::new(parts.plural, parts.namespace, parts.name)));
+        }
+        all
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        let is_flagged = self.classes || self.policies || self.ownership || self.workers;
+        !is_flagged && self.ingresses.is_empty() && self.others.is_empty() && self.claims.is_empty()
+    }
+}
+
+/// See the file's head.
+#[derive(Debug, Default)]
+pub(super) struct Reader {
+    /// For all nodes.
+    pub(super) published: Published,
+    /// Of Gateways and their routes.
+    pub(super) judge: Judge,
+    /// Certificates to be had from an authority.
+    pub(super) wanted: Arc<Wanted>,
+    /// Owners of hosts, and the memory of regular expressions.
+    pub(super) registry: Registry,
+    /// The revision that was read last.
+    revision: u64,
+    /// Ingress classes of ours.
+    classes: BTreeSet<String>,
+    /// Secrets that each object names, and who names each.
+    names: BTreeMap<ObjectRef, BTreeSet<Name>>,
+    named_by: BTreeMap<Name, BTreeSet<ObjectRef>>,
+    wishes: BTreeMap<ObjectRef, Wishes>,
+    policies: Policies,
+}
+
+impl Reader {
+    /// Takes note of what a change may concern: most Secrets are nobody's certificate.
+    pub(super) fn note(&self, event: &Event, changed: &mut Changed) {
+        let subject = event.subject();
+        if subject.key.starts_with(CLAIMS) {
+            changed.claims.extend(claims::read(subject).map(|(claim, _)| (subject.key.clone(), claim)));
+            return;
+        }
+        changed.ownership |= &*subject.key == ENFORCED || subject.key == sharing_key();
+        changed.workers |= subject.key.starts_with(membership::keys::MEMBERS);
+        let Some(parts) = api::key::parse(&subject.key) else { return };
+        changed.workers |= parts.plural == NODE.plural && workers::is_relabelled(event);
+        if self.policies.is_concerned(&parts, event) {
+            changed.policies = true;
+        } else if parts.plural == INGRESS_CLASS.plural {
+            changed.classes = true;
+        } else if parts.plural == INGRESS.plural {
+            changed.ingresses.insert(Name::new(parts.namespace, parts.name));
+        } else if let Some(key) = Key::new(parts.plural, parts.namespace, parts.name) {
+            let looked_at = |record: &Option<Arc<Record>>| record.as_ref().map(|one| looked_at(&object::decode(one)));
+            let is_named =
+                key.plural == SECRET.plural && (self.named_by.contains_key(&key.name) || is_account(&key.name));
+            let is_judged = || self.judge.is_concerned(&key);
+            if is_named || (is_judged() && (parts.group == GROUP || looked_at(&event.old) != looked_at(&event.new))) {
+                changed.others.insert(key);
+            }
+        }
+    }
+
+    /// Looks at what changed. Returns objects of which something else may be said now.
+    pub(super) fn read(&mut self, view: &View, snapshot: &Snapshot<'_>, mut changed: Changed) -> BTreeSet<Key> {
+        if changed.classes && self.read_classes(view) {
+            let prefix = object::prefix(&INGRESS, "");
+            let all = view.range(&prefix, None).filter_map(|one| api::key::parse(&one.key));
+            changed.ingresses.extend(all.map(|one| Name::new(one.namespace, one.name)));
+        }
+        let secrets = changed.others.iter().filter(|key| key.plural == SECRET.plural);
+        let mut secrets: BTreeSet<Name> = secrets.map(|key| key.name.clone()).collect();
+        for name in changed.ingresses {
+            let ingress = snapshot.get(&INGRESS, &name.namespace, &name.name);
+            let read = ingress.filter(|one| self.classes.contains(ingress::class(one))).map(|one| read(&one));
+            let (source, named, wishes) = read.unwrap_or_default();
+            self.set(route(INGRESS.plural, &name), named, wishes, &mut secrets);
+            self.register(view, INGRESS.group, Key { plural: INGRESS.plural, name }, source);
+        }
+        let mut said = self.judge.update(&Seen(snapshot), changed.others);
+        for key in &said {
+            let gateway =
+                Some(key).filter(|key| key.plural == "gateways").and_then(|key| self.judge.gateway(&key.name));
+            let (named, wishes) = gateway.map(|(one, named)| (named, acme::of_gateway(one))).unwrap_or_default();
+            self.set(route(key.plural, &key.name), named, wishes, &mut secrets);
+            self.register(view, GROUP, key.clone(), self.judge.source(key));
+        }
+        if changed.ownership {
+            self.read_ownership(view);
+        }
+        for (key, claim) in changed.claims {
+            let stored = view.get(&key).and_then(|record| claims::read(record));
+            self.registry.set_stored(claim, stored.map(|(_, grant)| grant));
+        }
+        self.revision = view.revision().0;
+        let resolved = self.registry.resolve();
+        let has_wishes = resolved.iter().any(|key| self.wishes.contains_key(&route(key.plural, &key.name)));
+        said.extend(resolved.into_iter().filter(|key| self.publish_allowed(key)));
+        if changed.policies {
+            let (now, before) = self.policies.read(view);
+            before.iter().filter(|object| !now.contains_key(object)).for_each(|gone| self.publish(gone, None));
+            now.into_iter().for_each(|(object, json)| self.publish(&object, Some(json)));
+        }
+        if !secrets.is_empty() || has_wishes {
+            secrets.iter().for_each(|secret| self.certify(view, secret));
+            self.answer(view);
+        }
+        said
+    }
+
+    /// Sets the workers that may not serve.
+    pub(super) fn exclude(&mut self, excluded_nodes: BTreeSet<String>) {
+        self.judge.findings.excluded_nodes = excluded_nodes.iter().cloned().collect();
+        let list = (!excluded_nodes.is_empty()).then_some(ExcludedNodes { excluded_nodes });
+        self.publish(&ExcludedNodes::object(), list.map(|list| serde_json::to_vec(&list).unwrap_or_default()));
+    }
+
+    fn register(&mut self, view: &View, group: &str, key: Key, source: Option<Source>) {
+        let record = view.get(&format!("{group}/{}/{}/{}", key.plural, key.name.namespace, key.name.name));
+        // An old object makes a new claim when its class or its Gateway changes. That claim is no older than the last read.
+        let revision = record.map_or(view.revision().0, |record| record.modified.0).max(self.revision + 1);
+        self.registry.set(key, source, revision);
+    }
+
+    fn read_ownership(&mut self, view: &View) {
+        let config_map = view.get(&sharing_key()).map(|record| object::decode(record));
+        let (sharing, invalid) = Sharing::read(&config_map.unwrap_or_default());
+        for line in invalid {
+            warn!(line, "ignoring a line of shared-hosts in ConfigMap mesh-ingress: expected HOST: NAMESPACE");
+        }
+        self.registry.set_policy(sharing, view.get(ENFORCED).is_some());
+        // From the same view: enforcement without the claims that were stored before it would deny them.
+        for (claim, grant) in view.range(CLAIMS, None).filter_map(|record| claims::read(record)) {
+            self.registry.set_stored(claim, Some(grant));
+        }
+    }
+
+    /// Publishes what the registry allows of an object. Returns whether there is something else to report about it.
+    fn publish_allowed(&mut self, key: &Key) -> bool {
+        let (source, rejection) = self.registry.allowed(key).unzip();
+        let json = source.map(|source| serde_json::to_vec(&source).unwrap_or_default());
+        self.publish(&route(key.plural, &key.name), json);
+        let rejection = rejection.filter(|rejection| *rejection != Rejection::default());
+        let rejections = &mut self.judge.findings.rejections;
+        let before = match rejection.clone() {
+            Some(rejection) => rejections.insert(key.clone(), rejection),
+            None => rejections.remove(key),
+        };
+        before != rejection
+    }
+
+    /// Tells whether other classes are ours now.
+    fn read_classes(&mut self, view: &View) -> bool {
+        let prefix = object::prefix(&INGRESS_CLASS, "");
+        let classes = view.range(&prefix, None).map(|record| object::decode(record));
+        let ours = classes.filter(|class| text(class, "/spec/controller") == ingress::CONTROLLER);
+        let ours: BTreeSet<String> = ours.map(|class| meta::name(&class).to_owned()).collect();
+        let news = self.classes != ours;
+        self.classes = ours;
+        news
+    }
+
+    /// The Secrets and certificates that one object wants now. `secrets`: those of which something else is wanted by it.
+    fn set(&mut self, who: ObjectRef, mut named: BTreeSet<Name>, wishes: Wishes, secrets: &mut BTreeSet<Name>) {
+        named.extend(wishes.keys().cloned());
+        let before = self.names.remove(&who).unwrap_or_default();
+        for gone in before.difference(&named) {
+            if let Entry::Occupied(mut all) = self.named_by.entry(gone.clone()) {
+                all.get_mut().remove(&who);
+                if all.get().is_empty() {
+                    all.remove();
+                }
+            }
+        }
+        for new in named.difference(&before) {
+            self.named_by.entry(new.clone()).or_default().insert(who.clone());
+        }
+        secrets.extend(before.symmetric_difference(&named).cloned());
+        let wished = self.wishes.remove(&who).unwrap_or_default();
+        if wished != wishes {
+            secrets.extend(wished.into_keys().chain(wishes.keys().cloned()));
+        }
+        if !named.is_empty() {
+            self.names.insert(who.clone(), named);
+        }
+        if !wishes.is_empty() {
+            self.wishes.insert(who, wishes);
+        }
+    }
+
+    fn publish(&mut self, object: &ObjectRef, json: Option<Vec<u8>>) {
+        match json {
+            // What is the same stays the same, down to its place in memory: others look there first.
+            Some(json) if self.published.get(object).is_some_and(|known| **known == *json) => {}
+            Some(json) => _ = self.published.insert(object.clone(), json.into()),
+            None if self.published.contains_key(object) => _ = self.published.remove(object),
+            None => {}
+        }
+    }
+
+    fn certify(&mut self, view: &View, secret: &Name) {
+        let object =
+            ObjectRef { kind: ObjectKind::Certificate, namespace: secret.namespace.clone(), name: secret.name.clone() };
+        let record = self.named_by.get(secret).and_then(|_| of(view, &SECRET, secret));
+        self.publish(&object, record.map(certificate));
+    }
+
+    /// What authorities are answered, and what they are to be asked for.
+    fn answer(&mut self, view: &View) {
+        let mut all = Wishes::new();
+        self.wishes.values().for_each(|wishes| acme::join(&mut all, wishes.clone()));
+        for (secret, wish) in &mut all {
+            let foreign = wish.hosts.iter().filter(|host| !self.registry.holds(&secret.namespace, host));
+            wish.foreign = foreign.cloned().collect();
+        }
+        let account = of(view, &SECRET, &Name::new(NAMESPACE, ACCOUNT)).filter(|_| !all.is_empty());
+        let thumbprint = account.and_then(|record| part_of(&object::decode(record), "thumbprint")).unwrap_or_default();
+        let hosts = all.values().flat_map(|wish| wish.hosts.difference(&wish.foreign).cloned()).collect();
+        let source = acme::answers(&String::from_utf8_lossy(&thumbprint), hosts);
+        let source = source.map(|source| serde_json::to_vec(&source).unwrap_or_default());
+        self.publish(&route("acme", &Name::new(NAMESPACE, "answers")), source);
+        let written = |secret: &Name| of(view, &SECRET, secret).map(|record| record.modified);
+        let wanted = all.into_iter().map(|(secret, wish)| {
+            let written = written(&secret);
+            (secret, (wish, written))
+        });
+        self.wanted = Arc::new(wanted.collect());
+    }
+}
+
+/// The key of the ConfigMap that lists shared hosts.
+pub(super) fn sharing_key() -> store::Key {
+    object::key(&CONFIG_MAP, NAMESPACE, sharing::CONFIG_MAP)
+}
+
+fn is_account(name: &Name) -> bool {
+    (name.namespace.as_str(), name.name.as_str()) == (NAMESPACE, ACCOUNT)
+}
+
+fn of<'a>(view: &'a View, kind: &Kind, name: &Name) -> Option<&'a Arc<Record>> {
+    view.get(&object::key(kind, &name.namespace, &name.name))
+}
+
+/// What nodes know an object's part by.
+fn route(plural: &str, name: &Name) -> ObjectRef {
+    let Name { namespace, name } = name;
+    ObjectRef { kind: ObjectKind::Route, namespace: namespace.clone(), name: format!("{plural}/{name}") }
+}
+
+/// What an Ingress of ours says, the Secrets that it names, and what it wishes for.
+fn read(object: &Value) -> (Option<Source>, BTreeSet<Name>, Wishes) {
+    let reading = ingress::read(object);
+    // A canary is not served at all.
+    if reading.source.listeners.is_empty() {
+        return Default::default();
+    }
+    let secrets = ingress::secrets(object).map(|name| Name::new(meta::namespace(object), name));
+    (Some(reading.source), secrets.collect(), acme::of_ingress(object))
+}
+
+/// As the data plane is told: fields as in the Secret.
+fn certificate(record: &Arc<Record>) -> Vec<u8> {
+    let secret = object::decode(record);
+    let part = |name: &str| secret.get("data").and_then(|data| data.get(name)).cloned().unwrap_or_default();
+    json!({ "tls.crt": part("tls.crt"), "tls.key": part("tls.key") }).to_string().into_bytes()
+}

@@ -1,0 +1,154 @@
+//! What crosses `mesh/rpc/1` as the answer to [`net::calls::ROUTES`]: frames of [`Told`], JSON whose fields may grow. Kinds that a later
+//! release adds are passed over.
+
+use std::sync::Arc;
+
+use membership::member;
+use net_cluster::{Caller, Channel};
+use net_pod::dataplane::ObjectKind;
+use net_pod::dataplane::wire::ObjectRef;
+use serde::{Deserialize, Serialize};
+use supervisor::Error;
+
+use super::{ExcludedNodes, changes, workers};
+use crate::context::Context;
+use crate::context::Published;
+
+/// Objects of one frame weigh about so much, in bytes, unless one alone is larger.
+const FRAME_BYTES: usize = 256 << 10;
+
+/// Largest question, in bytes: there is nothing to ask yet.
+const QUESTION_BYTES: usize = 1 << 10;
+
+const KINDS: &[(&str, ObjectKind)] = &[
+    ("route", ObjectKind::Route),
+    ("certificate", ObjectKind::Certificate),
+    ("clusterPolicy", ObjectKind::ClusterPolicy),
+];
+
+/// Some changes.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Told {
+    changes: Vec<Change>,
+    /// All that there is was told.
+    whole: bool,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Change {
+    kind: String,
+    namespace: String,
+    name: String,
+    /// JSON; absent where it is gone.
+    value: Option<String>,
+}
+
+/// Tells a node all there is, then what changes, until either side ends it. A worker that may not serve gets no routes and no keys.
+///
+/// # Errors
+/// Where this node serves no API, and when the channel ends.
+pub async fn serve(context: &Context, caller: Caller, mut channel: Channel) -> Result<(), Error> {
+    let Caller::Member(id, _) = caller else { return Err("the caller is not a member".into()) };
+    if context.api.borrow().is_none() {
+        return Err("this node serves no API".into());
+    }
+    channel.receive_within(QUESTION_BYTES).await?.ok_or("no question")?;
+    let (mut asker, mut sender) = channel.split();
+    let (mut routes, mut excluded) = (context.routes.subscribe(), context.judge.subscribe());
+    let mut known = Arc::new(Published::new());
+    loop {
+        let newest = routes.wait_for(Option::is_some).await?.clone().unwrap_or_default();
+        let view = context.view().await?;
+        let member = member::member(&view, id).ok_or("the caller is not a member")?;
+        let newest = if workers::may_serve(&view, &member) { newest } else { Arc::new(without_ingress(&newest)) };
+        for told in differences(&known, &newest) {
+            sender.send(&serde_json::to_vec(&told)?).await?;
+        }
+        known = newest;
+        tokio::select! {
+            changed = routes.changed() => changed?,
+            changed = excluded.changed() => changed?,
+            _ = asker.receive() => return Ok(()),
+        }
+    }
+}
+
+/// Routes go too: without its certificate, a proxy would serve a TLS host in clear text instead of redirecting.
+fn without_ingress(all: &Published) -> Published {
+    let excluded = ExcludedNodes::object();
+    let rest = all.iter().filter(|(object, _)| object.kind == ObjectKind::ClusterPolicy || **object == excluded);
+    rest.map(|(object, json)| (object.clone(), json.clone())).collect()
+}
+
+/// From one state to the next, in frames of bounded size.
+fn differences(old: &Published, new: &Published) -> Vec<Told> {
+    let (mut all, mut frame, mut bytes) = (Vec::new(), Told::default(), 0);
+    for (object, json) in changes(old, new) {
+        let Some((kind, _)) = KINDS.iter().find(|(_, kind)| *kind == object.kind) else { continue };
+        let value = json.map(|json| String::from_utf8_lossy(json).into_owned());
+        bytes += value.as_ref().map_or(0, String::len);
+        let (namespace, name) = (object.namespace.clone(), object.name.clone());
+        frame.changes.push(Change { kind: (*kind).to_owned(), namespace, name, value });
+        if bytes > FRAME_BYTES {
+            all.push(std::mem::take(&mut frame));
+            bytes = 0;
+        }
+    }
+    frame.whole = true;
+    all.push(frame);
+    all
+}
+
+impl Told {
+    /// Takes the changes over; tells whether all is known now.
+    pub(super) fn apply(self, published: &mut Published) -> bool {
+        for Change { kind, namespace, name, value } in self.changes {
+            let Some((_, kind)) = KINDS.iter().find(|(known, _)| *known == kind) else { continue };
+            let object = ObjectRef { kind: *kind, namespace, name };
+            match value {
+                Some(json) => _ = published.insert(object, json.into_bytes().into()),
+                None => _ = published.remove(&object),
+            }
+        }
+        self.whole
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn published(all: &[(&str, &str)]) -> Published {
+        let object = |name: &str| ObjectRef { kind: ObjectKind::Route, namespace: "d".into(), name: name.into() };
+        all.iter().map(|(name, json)| (object(name), Arc::<[u8]>::from(json.as_bytes()))).collect()
+    }
+
+    #[test]
+    fn differences_lead_from_one_state_to_the_next() {
+        let large = "x".repeat(FRAME_BYTES);
+        let states =
+            [published(&[]), published(&[("a", "1"), ("b", &large), ("c", "3")]), published(&[("a", "2"), ("c", "3")])];
+        let mut known = Published::new();
+        for state in states {
+            let frames = differences(&known, &state);
+            let last = frames.len() - 1;
+            for (at, frame) in frames.into_iter().enumerate() {
+                let frame: Told = serde_json::from_slice(&serde_json::to_vec(&frame).unwrap()).unwrap();
+                assert_eq!(frame.apply(&mut known), at == last);
+            }
+            assert_eq!(known, state);
+        }
+    }
+
+    #[test]
+    fn the_first_form_is_read_for_ever() {
+        let sample = r#"{"changes":[{"kind":"route","namespace":"d","name":"a","value":"1"}],"whole":true}"#;
+        let frame = &differences(&Published::new(), &published(&[("a", "1")]))[0];
+        assert_eq!(serde_json::to_string(frame).unwrap(), sample);
+        let later = r#"{"changes":[{"kind":"dance","name":"a","value":"1"}],"whole":true,"more":1}"#;
+        let mut known = Published::new();
+        assert!(serde_json::from_str::<Told>(later).unwrap().apply(&mut known) && known.is_empty());
+    }
+}

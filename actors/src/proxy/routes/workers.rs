@@ -1,0 +1,104 @@
+//! Which members may serve Ingresses and Gateways, and so receive their TLS keys. Main function: [`may_serve`].
+//! See `docs/adr/091-workers-get-no-keys-by-default.md`.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use api::kinds::node::NODE;
+use apiserver::object;
+use membership::{Member, VoterPreference, keys};
+use net_pod::announce::Wanted;
+use net_pod::dataplane::ObjectKind;
+use net_pod::dataplane::wire::ObjectRef;
+use serde::{Deserialize, Serialize};
+use store::{Event, Record, Revision, View};
+
+use super::claims::ENFORCED;
+
+/// `true` on a worker's Node lets it serve, and `false` stops it. NodeRestriction keeps a node from setting labels of this domain.
+const LABEL: &str = "node-restriction.kubernetes.io/ingress";
+
+/// The workers that may not serve, as every data plane is told. It travels as a route without rules, which older releases ignore.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct ExcludedNodes {
+    pub(super) excluded_nodes: BTreeSet<String>,
+}
+
+impl ExcludedNodes {
+    /// Its name among the routes. No other route is without a namespace.
+    pub(crate) fn object() -> ObjectRef {
+        ObjectRef { kind: ObjectKind::Route, namespace: String::new(), name: "excluded-nodes".into() }
+    }
+
+    /// Keeps these workers from announcing the addresses of Gateways, whose traffic they would drop. `nodes` are all nodes.
+    pub(crate) fn restrict(&self, wanted: &mut [Wanted], gateways: &BTreeSet<IpAddr>, nodes: &BTreeSet<String>) {
+        for one in wanted.iter_mut().filter(|one| gateways.contains(&one.address)) {
+            one.nodes = Some(one.nodes.as_ref().unwrap_or(nodes) - &self.excluded_nodes);
+        }
+    }
+}
+
+/// Whether a member is sent routes and TLS keys.
+pub(super) fn may_serve(view: &View, member: &Member) -> bool {
+    // Any other member may become a voter, which holds every Secret.
+    if member.voter != VoterPreference::Barred {
+        return true;
+    }
+    let Some(joined) = view.get(&keys::member(member.id)).map(|record| record.created) else { return false };
+    let node = view.get(&object::key(&NODE, "", &member.name));
+    let label = node.and_then(|node| Some((label(node)?, node.created)));
+    worker_may_serve(joined, label, view.get(ENFORCED).map(|record| record.created))
+}
+
+/// `label` is the value of [`LABEL`], with the revision that created the Node.
+fn worker_may_serve(joined: Revision, label: Option<(&str, Revision)>, enforced: Option<Revision>) -> bool {
+    match label {
+        // An older Node was labelled for the machine that this worker replaced.
+        Some((value, registered)) => value == "true" && registered > joined,
+        None => enforced.is_none_or(|enforced| joined < enforced),
+    }
+}
+
+/// Whether a change of a Node changes [`LABEL`].
+pub(super) fn is_relabelled(event: &Event) -> bool {
+    let of = |record: &Option<Arc<Record>>| record.as_deref().and_then(label).map(str::to_owned);
+    of(&event.old) != of(&event.new)
+}
+
+fn label(node: &Record) -> Option<&str> {
+    node.labels.iter().find(|(name, _)| &**name == LABEL).map(|(_, value)| &**value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_excluded_worker_announces_no_gateway_address() {
+        let json = r#"{"excludedNodes":["w"]}"#;
+        assert_eq!(routing::Source::decode(json.as_bytes()).unwrap(), routing::Source::default());
+        let mut wanted = [1, 2].map(|last| Wanted { address: [192, 0, 2, last].into(), nodes: None });
+        let (gateways, nodes) = ([wanted[0].address].into(), ["a".into(), "w".into()].into());
+        serde_json::from_str::<ExcludedNodes>(json).unwrap().restrict(&mut wanted, &gateways, &nodes);
+        assert_eq!(wanted.map(|one| one.nodes), [Some(["a".into()].into()), None]);
+    }
+
+    #[test]
+    fn a_new_worker_serves_only_with_an_administrators_label() {
+        // The worker joined at revision 10.
+        for (label, enforced, expect) in [
+            (None, Some(5), false),
+            (Some(("true", 11)), Some(5), true),
+            (Some(("yes", 11)), Some(5), false),
+            (Some(("true", 7)), Some(5), false),
+            (None, Some(20), true),
+            (None, None, true),
+            (Some(("false", 11)), Some(20), false),
+        ] {
+            let label = label.map(|(value, created)| (value, Revision(created)));
+            assert_eq!(worker_may_serve(Revision(10), label, enforced.map(Revision)), expect, "{label:?} {enforced:?}");
+        }
+    }
+}

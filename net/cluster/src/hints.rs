@@ -1,0 +1,151 @@
+//! Address hints: where a member may be when its recorded address does not answer (ADR 092).
+//!
+//! Changing a member's record needs a quorum, and the quorum may depend on that change. Hints break the cycle. A hint is
+//! only ever dialed: the handshake proves the member's key, so a wrong hint costs one failed connection attempt.
+
+pub mod discovery;
+pub mod exchange;
+
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+
+use ipnet::IpNet;
+use membership::addresses::AddressPolicy;
+use parking_lot::Mutex;
+use tokio::{sync::watch, time::Instant};
+
+use crate::{NodeId, PeerTable};
+
+/// Most hints per member and source: one per address family.
+const PER_SOURCE: usize = 2;
+
+/// Most hints that are dialed for one member.
+const PER_MEMBER: usize = 6;
+
+/// Shortest time between two changes of one member's hints from one source.
+const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Where a hint came from. Each source has its own slot, so that hearsay cannot evict first-hand knowledge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// The member sent it over an authenticated connection.
+    Claimed,
+    /// An authenticated connection of the member came from there.
+    Observed,
+    /// An announcement on the local subnet came from there.
+    Announced,
+    /// Another member sent it.
+    Reported,
+    /// The member's record had it before its last change. A replica that replays its log passes through old records.
+    Previous,
+    /// It was read from disk at start.
+    Stored,
+}
+
+#[derive(Debug)]
+struct Slot {
+    source: Source,
+    addresses: Vec<SocketAddr>,
+    changed: Instant,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Pod and Service ranges.
+    reserved: Vec<IpNet>,
+    /// Newest slot first.
+    members: BTreeMap<NodeId, Vec<Slot>>,
+}
+
+/// The hints that one endpoint has for the other members.
+#[derive(Debug)]
+pub struct Hints {
+    peers: Arc<PeerTable>,
+    state: Mutex<State>,
+    changes: watch::Sender<()>,
+}
+
+impl Hints {
+    pub(crate) fn new(peers: Arc<PeerTable>) -> Arc<Self> {
+        Arc::new(Self { peers, state: Mutex::default(), changes: watch::Sender::default() })
+    }
+
+    /// Sets the pod and Service ranges, which new hints must not point into.
+    pub fn set_reserved(&self, ranges: Vec<IpNet>) {
+        self.state.lock().reserved = ranges;
+    }
+
+    /// Whether a member of this cluster could have this address.
+    fn is_valid(&self, address: SocketAddr) -> bool {
+        // Only voters' records count: a worker must not be able to aim others at their own loopback.
+        let peers = self.peers.load();
+        let allow_loopback = peers.voters().flat_map(|voter| &voter.addresses).any(|one| one.ip().is_loopback());
+        AddressPolicy { reserved: &self.state.lock().reserved, allow_loopback }.check(address).is_ok()
+    }
+
+    /// Replaces a member's hints from one source. Invalid addresses, recorded addresses, unknown members and changes that
+    /// follow each other too quickly are ignored.
+    pub fn add(&self, node: NodeId, source: Source, addresses: &[SocketAddr]) {
+        let Some(peer) = self.peers.load().get(node).cloned() else { return };
+        let is_useful = |address: &SocketAddr| !peer.addresses.contains(address) && self.is_valid(*address);
+        let addresses: Vec<_> = addresses.iter().copied().map(canonical).filter(is_useful).take(PER_SOURCE).collect();
+        if addresses.is_empty() {
+            return;
+        }
+        let mut state = self.state.lock();
+        let slots = state.members.entry(node).or_default();
+        let blocks = |slot: &Slot| slot.addresses == addresses || slot.changed.elapsed() < CHANGE_INTERVAL;
+        if slots.iter().any(|slot| slot.source == source && blocks(slot)) {
+            return;
+        }
+        slots.retain(|slot| slot.source != source);
+        slots.insert(0, Slot { source, addresses, changed: Instant::now() });
+        drop(state);
+        self.changes.send_replace(());
+    }
+
+    /// A member's hints, newest first.
+    pub fn of(&self, node: NodeId) -> Vec<SocketAddr> {
+        self.state.lock().members.get(&node).map_or_else(Vec::new, |slots| flatten(slots))
+    }
+
+    /// All hints, for storing.
+    pub fn all(&self) -> BTreeMap<NodeId, Vec<SocketAddr>> {
+        self.state.lock().members.iter().map(|(node, slots)| (*node, flatten(slots))).collect()
+    }
+
+    /// Signals every change.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Forgets a member's hints, because its recorded address works.
+    pub(crate) fn clear(&self, node: NodeId) {
+        if self.state.lock().members.remove(&node).is_some() {
+            self.changes.send_replace(());
+        }
+    }
+
+    /// Forgets the hints of former members.
+    pub(crate) fn sweep(&self) {
+        let peers = self.peers.load();
+        self.state.lock().members.retain(|node, _| peers.get(*node).is_some());
+    }
+}
+
+fn flatten(slots: &[Slot]) -> Vec<SocketAddr> {
+    let mut addresses = Vec::new();
+    for address in slots.iter().flat_map(|slot| &slot.addresses) {
+        if addresses.len() < PER_MEMBER && !addresses.contains(address) {
+            addresses.push(*address);
+        }
+    }
+    addresses
+}
+
+/// A dual-stack socket reports IPv4 peers as `::ffff:a.b.c.d`; records have the plain form.
+pub fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
+#[cfg(test)]
+mod tests;

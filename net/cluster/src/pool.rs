@@ -1,0 +1,348 @@
+//! Connections to members, one per member and protocol, dialed once for all who wait and again once broken.
+
+use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
+
+use futures::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, Shared},
+    stream::FuturesUnordered,
+};
+use parking_lot::Mutex;
+use quinn::{AsyncUdpSocket, Connection, VarInt, udp::Transmit};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+use crate::{
+    Channel, DialError, Method, NodeId, Peer, PeerTable, Protocol, Role,
+    accept::code,
+    hints::{Hints, canonical},
+    pulse::{Sealer, Spared},
+    tls::{self, Credentials, Expect},
+    transport,
+};
+
+/// The next address is tried beside the first after so long (RFC 8305 calls it the connection attempt delay).
+const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(150);
+
+/// One address answers within so long, or is given up. A live peer in reach needs one round trip.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Most addresses that one dial tries, however often the hints change meanwhile.
+const ATTEMPTS_MAX: usize = 16;
+
+/// Shortest time between two verifications of one member's addresses, which the member chooses freely.
+const VERIFY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A peer that grants no stream for so long is treated as unreachable.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+
+type Dialing = Shared<BoxFuture<'static, Result<Dialed, DialError>>>;
+
+/// A connection that this node opened.
+#[derive(Clone)]
+struct Dialed {
+    connection: Connection,
+    /// For what is said beside it.
+    pulses: Option<Arc<Sealer>>,
+}
+
+/// See the module.
+pub(crate) struct Pool {
+    endpoint: quinn::Endpoint,
+    socket: Arc<dyn AsyncUdpSocket>,
+    table: Arc<PeerTable>,
+    hints: Arc<Hints>,
+    credentials: Arc<Credentials>,
+    /// Members whose addresses were verified within [`VERIFY_INTERVAL`].
+    verified: Mutex<HashMap<NodeId, Instant>>,
+    /// At most one entry per member and protocol; entries of former members are swept.
+    slots: Mutex<HashMap<(NodeId, Protocol), Dialing>>,
+    /// The member that told this node that it was removed.
+    dismissed: Arc<watch::Sender<Option<NodeId>>>,
+    /// Who was handed this node's vote.
+    heir: Arc<Mutex<Option<NodeId>>>,
+    /// Bytes of connections that have ended, both ways.
+    ended: Arc<Mutex<Traffic>>,
+    spared: Spared,
+}
+
+/// Bytes on the wire by purpose.
+pub type Traffic = HashMap<Protocol, u64>;
+
+impl Pool {
+    pub(crate) fn new(
+        endpoint: quinn::Endpoint,
+        socket: Arc<dyn AsyncUdpSocket>,
+        table: Arc<PeerTable>,
+        hints: Arc<Hints>,
+        credentials: Arc<Credentials>,
+    ) -> Self {
+        let (verified, slots, dismissed, heir, ended, spared) = Default::default();
+        Self { endpoint, socket, table, hints, credentials, verified, slots, dismissed, heir, ended, spared }
+    }
+
+    /// Bytes of the connections that this node opened, both ways: each connection is counted at one end.
+    pub(crate) fn traffic(&self) -> Traffic {
+        let mut traffic = self.ended.lock().clone();
+        for ((_, protocol), slot) in self.slots.lock().iter().filter(|(_, slot)| is_useful(slot)) {
+            if let Some(Ok(dialed)) = slot.peek() {
+                *traffic.entry(*protocol).or_default() += bytes(&dialed.connection);
+            }
+        }
+        traffic
+    }
+
+    /// Opens a stream and announces the method.
+    pub(crate) async fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> Result<Channel, DialError> {
+        let unreachable = |reason: String| DialError::Unreachable { node: to, reason };
+        let connection = self.connection(to, protocol).await?;
+        let opened = timeout(OPEN_TIMEOUT, async {
+            let (mut writer, reader) = connection.open_bi().await.map_err(|error| error.to_string())?;
+            writer.write_all(&method.0.to_le_bytes()).await.map_err(|error| error.to_string())?;
+            Ok(Channel::new(reader, writer))
+        });
+        match opened.await {
+            Ok(channel) => channel.map_err(unreachable),
+            Err(_) => Err(unreachable(format!("it granted no stream within {OPEN_TIMEOUT:?}"))),
+        }
+    }
+
+    /// Sends a sign of life beside a connection that stands; tells whether there is one.
+    pub(crate) fn pulse(&self, to: NodeId, protocol: Protocol, word: u64) -> bool {
+        let slot = self.slots.lock().get(&(to, protocol)).filter(|slot| is_useful(slot)).cloned();
+        let Some(Ok(Dialed { connection, pulses: Some(pulses) })) = slot.as_ref().and_then(Shared::peek) else {
+            return false;
+        };
+        if !self.spared.is_due(to, protocol, std::time::Instant::now()) {
+            return true;
+        }
+        let contents = &pulses.seal(word);
+        let (destination, src_ip) = (connection.remote_address(), connection.local_ip());
+        let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip };
+        let _ = self.socket.try_send(&transmit); // lost, as any datagram may be
+        true
+    }
+
+    /// Who told this node that it was removed, once somebody did.
+    pub(crate) fn dismissed(&self) -> watch::Receiver<Option<NodeId>> {
+        self.dismissed.subscribe()
+    }
+
+    /// This member votes from now on, though the table may never tell.
+    pub(crate) fn believe(&self, heir: NodeId) {
+        *self.heir.lock() = Some(heir);
+    }
+
+    /// Closes the connections to nodes that are members no more.
+    pub(crate) fn sweep(&self) {
+        let peers = self.table.load();
+        self.slots.lock().retain(|(node, _), slot| {
+            let stays = peers.get(*node).is_some();
+            if !stays && let Some(Ok(dialed)) = slot.peek() {
+                dialed.connection.close(VarInt::from_u32(0), b"no longer a member");
+            }
+            stays
+        });
+    }
+
+    /// Closes the connections to a member, except those to these addresses.
+    pub(crate) fn disconnect_except(&self, member: NodeId, addresses: &[SocketAddr]) {
+        let slots = self.slots.lock();
+        let of_member = slots.iter().filter(|((node, _), _)| *node == member);
+        for dialed in of_member.filter_map(|(_, slot)| slot.peek()?.as_ref().ok()) {
+            if !addresses.contains(&canonical(dialed.connection.remote_address())) {
+                dialed.connection.close(VarInt::from_u32(0), b"address changed");
+            }
+        }
+    }
+
+    /// Checks that a member proves its key at each of these addresses.
+    pub(crate) async fn verify(&self, member: NodeId, addresses: &[SocketAddr]) -> Result<(), String> {
+        if addresses.is_empty() {
+            return Ok(());
+        }
+        let key = self.table.load().get(member).ok_or("it is not a member")?.key;
+        {
+            let mut verified = self.verified.lock();
+            verified.retain(|_, at| at.elapsed() < VERIFY_INTERVAL);
+            if verified.contains_key(&member) {
+                return Err("too many attempts".into());
+            }
+            verified.insert(member, Instant::now());
+        }
+        let config = client_config(self.credentials.clone(), Protocol::Rpc, Expect::Key(key));
+        let config = config.map_err(|error| error.to_string())?;
+        for address in addresses {
+            let connected = connect(&self.endpoint, &config, *address).await;
+            connected.map_err(|reason| format!("{address}: {reason}"))?.close(VarInt::from_u32(0), b"verified");
+        }
+        Ok(())
+    }
+
+    async fn connection(&self, to: NodeId, protocol: Protocol) -> Result<Connection, DialError> {
+        let peer = self.table.load().get(to).cloned().ok_or(DialError::Unknown(to))?;
+        let dialing = {
+            let mut slots = self.slots.lock();
+            match slots.get(&(to, protocol)).filter(|slot| is_useful(slot)) {
+                Some(slot) => slot.clone(),
+                None => {
+                    let dialing = self.dial(peer, protocol);
+                    slots.insert((to, protocol), dialing.clone());
+                    dialing
+                }
+            }
+        };
+        let connection = dialing.await?.connection;
+        // It may have been removed while it was dialed.
+        match self.table.load().get(to) {
+            Some(_) => Ok(connection),
+            None => {
+                connection.close(VarInt::from_u32(0), b"no longer a member");
+                Err(DialError::Unknown(to))
+            }
+        }
+    }
+
+    /// Starts a dial that goes on though its first caller gives up: others may wait for it.
+    fn dial(&self, peer: Arc<Peer>, protocol: Protocol) -> Dialing {
+        let expect = Expect::Key(peer.key);
+        let config = client_config(self.credentials.clone(), protocol, expect);
+        let endpoint = self.endpoint.clone();
+        let (table, heir, dismissed) = (self.table.clone(), self.heir.clone(), self.dismissed.clone());
+        let (ended, hints) = (self.ended.clone(), self.hints.clone());
+        let dialing = async move {
+            let unreachable = |reason| DialError::Unreachable { node: peer.id, reason };
+            let config = config.map_err(|error| unreachable(error.to_string()))?;
+            let connection = connect_member(&endpoint, &config, &table, &hints, peer.id).await.map_err(unreachable)?;
+            let (closed, id) = (connection.clone(), peer.id);
+            tokio::spawn(async move {
+                let end = closed.closed().await;
+                *ended.lock().entry(protocol).or_default() += bytes(&closed);
+                let role = table.load().get(id).map_or(peer.role, |peer| peer.role);
+                // Only voters are believed: a worker that was broken into must not be able to stop others.
+                if is_dismissal(&end) && (role == Role::Voter || *heir.lock() == Some(id)) {
+                    dismissed.send_replace(Some(id));
+                }
+            });
+            let pulses = protocol.has_pulses().then(|| Sealer::of(&connection)).flatten().map(Arc::new);
+            Ok(Dialed { connection, pulses })
+        };
+        let dialing = dialing.boxed().shared();
+        tokio::spawn(dialing.clone());
+        dialing
+    }
+}
+
+/// What a connection carried, both ways.
+fn bytes(connection: &Connection) -> u64 {
+    let stats = connection.stats();
+    stats.udp_tx.bytes + stats.udp_rx.bytes
+}
+
+/// Whether the peer says that this node was removed.
+fn is_dismissal(end: &quinn::ConnectionError) -> bool {
+    matches!(end, quinn::ConnectionError::ApplicationClosed(close) if close.error_code == code::REMOVED)
+}
+
+/// Whether a slot is still dialing, or holds a connection that stands.
+fn is_useful(slot: &Dialing) -> bool {
+    match slot.peek() {
+        None => true,
+        Some(Ok(dialed)) => dialed.connection.close_reason().is_none(),
+        Some(Err(_)) => false,
+    }
+}
+
+/// The QUIC side of one dial.
+pub(crate) fn client_config(
+    credentials: Arc<Credentials>,
+    protocol: Protocol,
+    expect: Expect,
+) -> Result<quinn::ClientConfig, tls::TlsError> {
+    let mut config = quinn::ClientConfig::new(Arc::new(tls::client(credentials, protocol, expect)?));
+    config.transport_config(transport::dialing());
+    Ok(config)
+}
+
+/// Like [`connect_any`] for a member's recorded addresses and then its hints. An address that is learned during the dial is
+/// tried too, so a caller does not wait for the old address to time out.
+async fn connect_member(
+    endpoint: &quinn::Endpoint,
+    config: &quinn::ClientConfig,
+    table: &PeerTable,
+    hints: &Hints,
+    member: NodeId,
+) -> Result<Connection, String> {
+    let (mut new_records, mut new_hints) = (table.changes(), hints.changes());
+    let (mut attempts, mut tried, mut reasons) = (FuturesUnordered::new(), Vec::new(), Vec::new());
+    let mut next_start = Instant::now();
+    loop {
+        let recorded = table.load().get(member).map(|peer| peer.addresses.clone()).unwrap_or_default();
+        for address in recorded.iter().copied().chain(hints.of(member)) {
+            if tried.len() < ATTEMPTS_MAX && !tried.contains(&address) {
+                tried.push(address);
+                let start = next_start.max(Instant::now());
+                next_start = start + NEXT_ADDRESS_AFTER;
+                attempts.push(async move {
+                    sleep_until(start).await;
+                    (address, connect(endpoint, config, address).await)
+                });
+            }
+        }
+        tokio::select! {
+            biased;
+            outcome = attempts.next() => match outcome {
+                Some((address, Ok(connection))) => {
+                    if recorded.contains(&address) {
+                        hints.clear(member);
+                    }
+                    return Ok(connection);
+                }
+                Some((address, Err(reason))) => reasons.push(format!("{address}: {reason}")),
+                None if reasons.is_empty() => return Err("it has no address".into()),
+                None => return Err(reasons.join("; ")),
+            },
+            Ok(()) = new_records.changed() => {}
+            Ok(()) = new_hints.changed() => {}
+        }
+    }
+}
+
+/// Tries the addresses in their order, each a little after the one before; the first to answer wins.
+pub async fn connect_any(
+    endpoint: &quinn::Endpoint,
+    config: &quinn::ClientConfig,
+    addresses: &[SocketAddr],
+) -> Result<Connection, String> {
+    let attempt = |(place, address): (usize, &SocketAddr)| {
+        let address = *address;
+        async move {
+            sleep(NEXT_ADDRESS_AFTER * place as u32).await;
+            connect(endpoint, config, address).await.map_err(|reason| format!("{address}: {reason}"))
+        }
+    };
+    let mut attempts: FuturesUnordered<_> = addresses.iter().enumerate().map(attempt).collect();
+    let mut reasons = Vec::new();
+    while let Some(outcome) = attempts.next().await {
+        match outcome {
+            Ok(connection) => return Ok(connection),
+            Err(reason) => reasons.push(reason),
+        }
+    }
+    Err(if reasons.is_empty() { "it has no address".into() } else { reasons.join("; ") })
+}
+
+async fn connect(
+    endpoint: &quinn::Endpoint,
+    config: &quinn::ClientConfig,
+    address: SocketAddr,
+) -> Result<Connection, String> {
+    let connecting =
+        endpoint.connect_with(config.clone(), address, tls::SERVER_NAME).map_err(|error| error.to_string())?;
+    match timeout(CONNECT_TIMEOUT, connecting).await {
+        Ok(connected) => connected.map_err(|error| error.to_string()),
+        Err(_) => Err(format!("no answer within {CONNECT_TIMEOUT:?}")),
+    }
+}

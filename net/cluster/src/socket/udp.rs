@@ -1,0 +1,191 @@
+//! The UDP socket beneath QUIC. Main type: [`Udp`].
+//!
+//! The kernel wakes whoever waits to write after each packet that has left. So that is awaited only once a packet does not
+//! fit: quinn's own socket always does, which makes two events of each packet.
+
+use std::{
+    future::Future,
+    io::{self, ErrorKind, IoSliceMut},
+    net::{SocketAddr, UdpSocket},
+    os::fd::{AsRawFd, RawFd},
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll, ready},
+};
+
+use quinn::{
+    AsyncUdpSocket, UdpPoller,
+    udp::{RecvMeta, Transmit, UdpSocketState},
+};
+use tokio::io::{Interest, unix::AsyncFd};
+
+/// A file or socket whose events are awaited by the runtime that calls this.
+#[expect(
+    deprecated,
+    reason = "the replacement is unsafe, which is forbidden here; files and sockets own their descriptors"
+)]
+pub fn awaited<T: AsRawFd>(owner: T, interest: Interest) -> io::Result<AsyncFd<T>> {
+    AsyncFd::with_interest(owner, interest)
+}
+
+/// A socket that knows whether the kernel takes more.
+#[derive(Debug)]
+pub struct Room {
+    /// The socket.
+    pub socket: UdpSocket,
+    full: AtomicBool,
+}
+
+impl Room {
+    /// Of this socket.
+    pub fn of(socket: UdpSocket) -> Arc<Self> {
+        Arc::new(Self { socket, full: false.into() })
+    }
+
+    /// Looks at what came of sending.
+    pub fn note(&self, sent: io::Result<()>) -> io::Result<()> {
+        if sent.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
+            self.full.store(true, Ordering::Relaxed);
+        }
+        sent
+    }
+
+    /// Until the kernel takes more.
+    pub async fn more(&self) -> io::Result<()> {
+        let _ = awaited(self.socket.try_clone()?, Interest::WRITABLE)?.writable().await?;
+        self.full.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+impl AsRawFd for Room {
+    fn as_raw_fd(&self) -> RawFd {
+        self.socket.as_raw_fd()
+    }
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Udp {
+    socket: AsyncFd<Arc<Room>>,
+    state: UdpSocketState,
+}
+
+impl Udp {
+    /// Over a bound socket, within the runtime that will read it.
+    pub(crate) fn new(socket: UdpSocket) -> io::Result<Self> {
+        let state = UdpSocketState::new((&socket).into())?;
+        Ok(Self { socket: awaited(Room::of(socket), Interest::READABLE)?, state })
+    }
+
+    fn socket(&self) -> &UdpSocket {
+        &self.socket.get_ref().socket
+    }
+}
+
+impl AsyncUdpSocket for Udp {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(Writable::new(self.socket.get_ref().clone()))
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        self.socket.get_ref().note(self.state.send(self.socket().into(), transmit))
+    }
+
+    fn poll_recv(
+        &self,
+        context: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            let mut guard = ready!(self.socket.poll_read_ready(context))?;
+            if let Ok(received) =
+                guard.try_io(|socket| self.state.recv((&socket.get_ref().socket).into(), buffers, meta))
+            {
+                return Poll::Ready(received);
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.socket().local_addr()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.state.may_fragment()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.state.max_gso_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.state.gro_segments()
+    }
+}
+
+/// Asked before each packet: waits for the kernel to take more only after one did not fit.
+pub struct Writable {
+    room: Arc<Room>,
+    waiting: Option<Pin<Box<dyn Future<Output = io::Result<()>> + Send + Sync>>>,
+}
+
+impl Writable {
+    /// For this socket.
+    pub fn new(room: Arc<Room>) -> Self {
+        Self { room, waiting: None }
+    }
+}
+
+impl std::fmt::Debug for Writable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Writable").finish_non_exhaustive()
+    }
+}
+
+impl UdpPoller for Writable {
+    fn poll_writable(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.waiting.is_none() && !self.room.full.load(Ordering::Relaxed) {
+            return Poll::Ready(Ok(()));
+        }
+        let room = self.room.clone();
+        let waiting = self.waiting.get_or_insert_with(|| Box::pin(async move { room.more().await }));
+        let result = ready!(waiting.as_mut().poll(context));
+        self.waiting = None;
+        Poll::Ready(result)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn it_carries_and_room_is_awaited_only_after_a_packet_did_not_fit() {
+        let [near, far] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").expect("a port"));
+        let to = far.local_addr().expect("an address");
+        let near = Arc::new(Udp::new(near).expect("a socket"));
+        let transmit = Transmit { destination: to, ecn: None, contents: b"word", segment_size: None, src_ip: None };
+        near.try_send(&transmit).expect("sent");
+        let mut buffer = [0; 8];
+        assert_eq!(far.recv(&mut buffer).expect("arrives"), 4);
+        let mut poller = near.clone().create_io_poller();
+        let mut idle = Context::from_waker(std::task::Waker::noop());
+        assert!(poller.as_mut().poll_writable(&mut idle).is_ready(), "nothing is asked of the kernel");
+        let full = Err(io::Error::from(ErrorKind::WouldBlock));
+        near.socket.get_ref().note(full).expect_err("passed on");
+        std::future::poll_fn(|context| poller.as_mut().poll_writable(context)).await.expect("there is room again");
+        assert!(!near.socket.get_ref().full.load(Ordering::Relaxed));
+        let answer = near.local_addr().expect("an address");
+        far.send_to(b"answer", answer).expect("sent");
+        let mut meta = [RecvMeta::default()];
+        let received =
+            std::future::poll_fn(|context| near.poll_recv(context, &mut [IoSliceMut::new(&mut buffer)], &mut meta));
+        assert_eq!(received.await.expect("received"), 1);
+        assert_eq!((&buffer[..meta[0].len], meta[0].addr), (&b"answer"[..], to));
+    }
+}

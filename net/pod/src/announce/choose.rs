@@ -1,0 +1,112 @@
+//! Which node answers for an address: the live one with the highest number of both names (rendezvous hashing), so that all nodes agree
+//! without a word, and one that dies moves its own addresses only. Pure. Main function: [`duties`].
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::Link;
+use net_cluster::key::sha256;
+
+/// An address that a Service has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wanted {
+    /// Which.
+    pub address: IpAddr,
+    /// Names of the only nodes that can serve it; `None` where all can.
+    pub nodes: Option<BTreeSet<String>>,
+}
+
+/// Another node that is alive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rival {
+    /// Its name.
+    pub name: String,
+    /// Where it is reached: one of these tells which links it is on.
+    pub addresses: Vec<IpAddr>,
+}
+
+/// An address to answer for, and where.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Duty {
+    /// Index of the link.
+    pub link: u32,
+    /// The address.
+    pub address: IpAddr,
+}
+
+/// What the node of this name has to answer for.
+pub fn duties(wanted: &[Wanted], links: &[Link], own: &str, others: &[Rival]) -> BTreeSet<Duty> {
+    let is_own = |one: &&Wanted| {
+        let may = |name: &str| one.nodes.as_ref().is_none_or(|nodes| nodes.contains(name));
+        let Some(link) = links.iter().find(|link| link.leads_to(one.address)) else { return false };
+        let mut rivals = others.iter().filter(|other| may(&other.name) && link.is_with(&other.addresses));
+        let score = rank(own, one.address);
+        may(own) && rivals.all(|other| rank(&other.name, one.address) < score)
+    };
+    let link = |one: &Wanted| links.iter().find(|link| link.leads_to(one.address));
+    let duty = |one: &Wanted| Some(Duty { link: link(one)?.index, address: one.address });
+    wanted.iter().filter(is_own).filter_map(duty).collect()
+}
+
+/// The same in every release: members of two of them must agree.
+fn rank(node: &str, address: IpAddr) -> [u8; 32] {
+    sha256(&[node.as_bytes(), b" ", address.to_string().as_bytes()])
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    const NODES: [(&str, &str); 4] = [("a", "10.0.0.1"), ("b", "10.0.0.2"), ("c", "10.0.0.3"), ("far", "10.9.0.1")];
+
+    /// Who answers for each address, where only these are alive. Every node decides for itself.
+    fn holders(alive: &[&str], wanted: &[Wanted]) -> BTreeMap<String, Vec<String>> {
+        let links = |ip: &str| [Link::fake(1, &[&format!("{ip}/24")]), Link::fake(2, &["fd00::1/64"])];
+        let mut holders: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (own, ip) in NODES.into_iter().filter(|(name, _)| alive.contains(name)) {
+            let others = NODES.into_iter().filter(|(name, _)| *name != own && alive.contains(name));
+            let others: Vec<Rival> =
+                others.map(|(name, ip)| Rival { name: name.into(), addresses: vec![ip.parse().unwrap()] }).collect();
+            for duty in duties(wanted, &links(ip), own, &others) {
+                holders.entry(duty.address.to_string()).or_default().push(own.to_owned());
+            }
+        }
+        holders
+    }
+
+    fn wanted(hosts: std::ops::Range<u8>, nodes: Option<&[&str]>) -> Vec<Wanted> {
+        let nodes = nodes.map(|nodes| nodes.iter().map(|&name| name.to_owned()).collect::<BTreeSet<_>>());
+        hosts.map(|host| Wanted { address: IpAddr::from([10, 0, 0, host]), nodes: nodes.clone() }).collect()
+    }
+
+    #[test]
+    fn one_node_of_the_subnet_answers_and_its_death_moves_only_its_own() {
+        let all = wanted(100..200, None);
+        let before = holders(&["a", "b", "c", "far"], &all);
+        assert_eq!(before.len(), 100);
+        assert!(before.values().all(|nodes| nodes.len() == 1 && nodes[0] != "far"), "{before:?}");
+        let of = |name: &str| before.values().filter(|nodes| nodes[0] == name).count();
+        assert!(["a", "b", "c"].into_iter().all(|name| (20..50).contains(&of(name))), "{before:?}");
+        let after = holders(&["a", "c"], &all);
+        for (address, nodes) in &before {
+            assert!(nodes[0] == "b" || after[address] == *nodes, "{address}");
+        }
+        assert_eq!(after.len(), 100);
+    }
+
+    #[test]
+    fn only_nodes_with_endpoints_answer_where_others_would_drop() {
+        let some = holders(&["a", "b", "c"], &wanted(100..110, Some(&["b"])));
+        assert!(some.len() == 10 && some.values().all(|nodes| *nodes == ["b"]), "{some:?}");
+        assert!(holders(&["a", "b", "c"], &wanted(100..110, Some(&[]))).is_empty());
+        assert!(holders(&["a"], &wanted(1..2, None)).is_empty(), "a node's own address is its own");
+    }
+
+    #[test]
+    fn releases_agree() {
+        let first = |name: &str| rank(name, IpAddr::from([10, 0, 0, 240]))[..4].to_vec();
+        assert_eq!([first("node-1"), first("node-2")], [[0x24, 0x1e, 0x3c, 0x4f], [0x49, 0x70, 0xcf, 0xe2]]);
+    }
+}

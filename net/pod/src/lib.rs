@@ -1,0 +1,20 @@
+//! Pod networking: IPAM and veth pairs, the encrypted overlay, Services, network policies and load balancer announcements.
+//!
+//! [`dataplane`] is the protocol between a node's control process and its data plane, which runs all of this but [`pod`].
+
+pub mod announce;
+pub mod dataplane;
+#[doc(hidden)]
+pub mod fuzz;
+mod netlink;
+mod netns;
+pub mod overlay;
+pub mod pod;
+pub mod policies;
+pub mod remains;
+pub mod services;
+#[cfg(test)]
+mod testing;
+
+pub use overlay::{Overlay, OverlayConfig, OverlayError, OverlayPeer, PathState};
+pub use pod::{Attachment, PodNetwork, PodNetworkConfig, PodNetworkError};

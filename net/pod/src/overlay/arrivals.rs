@@ -1,0 +1,199 @@
+//! What arrives at the pods' port: a thread opens sealed packets where they lie and gives them to the kernel; QUIC's datagrams go on to quinn.
+//! Main type: [`Inbox`].
+
+use std::{
+    io::{self, ErrorKind, IoSliceMut},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use quinn::udp::RecvMeta;
+use tokio::task::yield_now;
+use tracing::debug;
+
+use super::{
+    Counters,
+    engine::Engine,
+    join::Piece,
+    packet::ends,
+    peers::Slot,
+    port::Way,
+    sealed::{Opener, Unopened},
+};
+use net_cluster::cipher::{HEADER, Header, Kind, OVERHEAD, is_quic};
+
+/// What one call of the kernel gives at most, each up to 64 KiB: datagrams of one peer that it joined.
+const BUFFERS: usize = 8;
+
+/// Bytes of the largest datagram, joined or not.
+const DATAGRAM_MAX: usize = 65_535;
+
+/// After one so long the next is read alone: it is opened while it is still in the processor's cache, and calls are few anyhow.
+const LONG: usize = 16 << 10;
+
+/// Calls before those who wait for this thread have their turn.
+const TURN: usize = 16;
+
+/// So many joined datagrams in a row of which nothing could be opened although their key is known: the kernel joins them wrongly.
+const JOINED_BADLY: u32 = 64;
+
+/// Packets of a peer on their way to the kernel.
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    pieces: Vec<Piece>,
+    /// Ends of the last packet that was admitted: most follow one of the same flow.
+    admitted: Option<(IpAddr, IpAddr)>,
+    /// Who opened the last packet.
+    opener: Option<(u32, Arc<Opener>)>,
+    joined_badly: u32,
+}
+
+impl Engine {
+    /// Runs until the socket fails.
+    pub(super) async fn arrivals(self: Arc<Self>) -> io::Error {
+        let readable = match self.port.readable() {
+            Ok(readable) => readable,
+            Err(error) => return error,
+        };
+        let (mut memory, mut meta) = (vec![vec![0; DATAGRAM_MAX]; BUFFERS], [RecvMeta::default(); BUFFERS]);
+        let (mut inbox, mut wanted) = (Inbox::default(), BUFFERS);
+        loop {
+            let mut ready = match readable.readable().await {
+                Ok(ready) => ready,
+                Err(error) => return error,
+            };
+            for _ in 0..TURN {
+                let mut buffers: [IoSliceMut<'_>; BUFFERS] = {
+                    let mut memory = memory.iter_mut();
+                    std::array::from_fn(|_| IoSliceMut::new(memory.next().map_or(&mut [], Vec::as_mut_slice)))
+                };
+                match self.port.receive(&mut buffers[..wanted], &mut meta) {
+                    Ok(count) => {
+                        wanted = if meta[..count].iter().any(|meta| meta.len >= LONG) { 1 } else { BUFFERS };
+                        let arrived = memory.iter_mut().zip(&meta).take(count);
+                        arrived.for_each(|(buffer, meta)| self.take(&mut inbox, &mut buffer[..meta.len], meta));
+                    }
+                    Err(error) => {
+                        if error.kind() != ErrorKind::WouldBlock {
+                            debug!(%error, "the pods' port could not be read");
+                        }
+                        ready.clear_ready();
+                        break;
+                    }
+                }
+            }
+            yield_now().await;
+        }
+    }
+
+    /// Takes what the kernel gave as one: datagrams of one peer, all but the last of one length.
+    fn take(&self, inbox: &mut Inbox, buffer: &mut [u8], meta: &RecvMeta) {
+        let step = meta.stride.max(1);
+        if buffer.chunks(step).all(is_quic) {
+            return self.port.leave_to_quic(buffer, *meta);
+        }
+        // What was known may have ended since.
+        (inbox.opener, inbox.admitted) = (None, None);
+        inbox.pieces.clear();
+        let (way, count) = (Way { to: meta.addr, from: meta.dst_ip }, buffer.len().div_ceil(step));
+        let mut forged = 0;
+        for (place, datagram) in buffer.chunks_mut(step).enumerate() {
+            if is_quic(datagram) {
+                self.port.leave_to_quic(datagram, RecvMeta { len: datagram.len(), stride: datagram.len(), ..*meta });
+                continue;
+            }
+            match self.unseal(inbox, datagram, way) {
+                Ok(piece) => inbox.pieces.extend(piece.map(|piece| Piece { at: piece.at + place * step, ..piece })),
+                Err(Unopened::Replayed) => Counters::add(&self.counters.replayed, 1),
+                Err(why) => {
+                    Counters::add(&self.counters.unsealed, 1);
+                    forged += usize::from(why == Unopened::Forged);
+                }
+            }
+        }
+        self.deliver(buffer, &inbox.pieces);
+        Counters::add(&self.counters.forged, forged);
+        if count > 1 {
+            self.note_joined(inbox, forged > 0 && inbox.opener.is_none());
+        }
+    }
+
+    /// Where the kernel joins datagrams wrongly, it is told to leave that.
+    fn note_joined(&self, inbox: &mut Inbox, is_bad: bool) {
+        inbox.joined_badly = if is_bad { inbox.joined_badly + 1 } else { 0 };
+        if inbox.joined_badly == JOINED_BADLY {
+            self.port.receive_apart();
+        }
+    }
+
+    /// Opens a datagram; a packet that is admitted is where it lay.
+    fn unseal(&self, inbox: &mut Inbox, datagram: &mut [u8], way: Way) -> Result<Option<Piece>, Unopened> {
+        let header = Header::read(datagram).ok_or(Unopened::Strange)?;
+        let (opener, length) = match &mut inbox.opener {
+            Some((id, opener)) if *id == header.id => (&*opener, opener.open(header, datagram)?),
+            other => {
+                let opener = self.openers.get(header.id).ok_or(Unopened::Strange)?;
+                let length = opener.open(header, datagram)?;
+                opener.hear(header, way);
+                inbox.admitted = None;
+                (&other.insert((header.id, opener)).1, length)
+            }
+        };
+        let packet = &datagram[HEADER..HEADER + length];
+        match header.kind {
+            Kind::Packet | Kind::Partial => {
+                let is_partial = header.kind == Kind::Partial;
+                let is_good = self.admits(&opener.slot, packet, &mut inbox.admitted);
+                return Ok(is_good.then_some(Piece { at: HEADER, length, is_partial }));
+            }
+            Kind::Probe => self.tell_heard(opener, length),
+            Kind::Heard => {
+                let heard = packet.first_chunk().map_or(0, |bytes| u16::from_be_bytes(*bytes));
+                let tunnel = opener.tunnel.upgrade();
+                if let Some(sealed) = tunnel.as_ref().and_then(|tunnel| tunnel.sealed()) {
+                    sealed.probe(|probe| probe.heard(heard.into()));
+                }
+            }
+            Kind::Pulse => {}
+        }
+        Ok(None)
+    }
+
+    /// Tells a peer that a packet of this length came.
+    fn tell_heard(&self, opener: &Opener, length: usize) {
+        let Some(tunnel) = opener.tunnel.upgrade() else { return };
+        let Some(sealed) = tunnel.sealed() else { return };
+        let mut answer = [0; OVERHEAD + 2];
+        answer[HEADER..HEADER + 2].copy_from_slice(&(length as u16).to_be_bytes());
+        sealed.seal(Kind::Heard, &mut answer);
+        self.port.post(sealed.way(), &answer);
+    }
+
+    /// A peer speaks for its own ranges only, and only to ours. `admitted` are ends that were found good.
+    pub(super) fn admits(&self, slot: &Arc<Slot>, packet: &[u8], admitted: &mut Option<(IpAddr, IpAddr)>) -> bool {
+        let ends = ends(packet);
+        if ends.is_some() && ends == *admitted {
+            return true;
+        }
+        let is_good = ends.is_some_and(|(source, to)| {
+            let routes = self.directory.routes.load();
+            routes.find(source).is_some_and(|owner| Arc::ptr_eq(owner, slot)) && self.directory.is_own(to)
+        });
+        if is_good {
+            *admitted = ends;
+        } else {
+            Counters::add(&self.counters.refused, 1);
+        }
+        is_good
+    }
+
+    /// Gives the kernel packets that were admitted.
+    pub(super) fn deliver(&self, buffer: &mut [u8], pieces: &[Piece]) {
+        let (taken, why) = self.device.write(buffer, pieces);
+        Counters::add(&self.counters.received, taken);
+        if let Some(error) = why {
+            debug!(%error, "packets not taken by the kernel");
+            Counters::add(&self.counters.malformed, pieces.len() - taken);
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Tunnels that are given more than they carry: packets are lost then, but they never stop.
+
+use std::{
+    io,
+    net::UdpSocket,
+    sync::{
+        atomic::AtomicBool,
+        mpsc::{Receiver, RecvTimeoutError, channel},
+    },
+    thread::{self, JoinHandle},
+};
+
+use super::*;
+use crate::testing::lab::PACKET_TIMEOUT;
+
+/// How often it is looked whether packets arrive.
+const LOOK: Duration = Duration::from_millis(20);
+
+/// A connection whose packets share a queue with a flood may lose its first one several times.
+const OPENS_WITHIN: Duration = Duration::from_secs(10);
+
+/// For two seconds, or as many as `FLOOD_SECONDS` says.
+#[test]
+fn a_flood_both_ways_stalls_nothing_and_kills_no_path() {
+    let seconds = std::env::var("FLOOD_SECONDS").map_or(2, |seconds| seconds.parse().expect("FLOOD_SECONDS"));
+    let [a, b] = connected([1414, 1414]);
+    let end = Instant::now() + Duration::from_secs(seconds);
+    bear(&a, &b, || Instant::now() < end);
+}
+
+#[test]
+fn nor_does_one_that_wears_keys() {
+    const PACKETS_PER_KEY: u64 = 1 << 18;
+    let [mut a, mut b] = pair([1414, 1414]);
+    (a.packets_per_key, b.packets_per_key) = (PACKETS_PER_KEY, PACKETS_PER_KEY);
+    let [a, b] = started([a, b]);
+    bear(&a, &b, || count(&a.overlay().counters().sent) < PACKETS_PER_KEY * 5 / 4);
+}
+
+/// Floods both ways while it is to go on. Transfers succeed meanwhile, packets never pause for long, and no path is taken for dead.
+fn bear(a: &Node, b: &Node, goes_on: impl Fn() -> bool) {
+    let mut paths = [a.overlay().paths(), b.overlay().paths()];
+    paths.iter_mut().for_each(Paths::mark_unchanged);
+    let _floods = [Flood::start(a, b), Flood::start(b, a)];
+    let counters = [a, b].map(|node| node.overlay().counters());
+    let (transfers, pause) = thread::scope(|scope| {
+        let (going, ended) = channel();
+        let pause = scope.spawn(move || longest_pause(counters, &ended));
+        let ways = [(a, b), (b, a)].into_iter().cycle().take_while(|_| goes_on());
+        let transfers: io::Result<Vec<Duration>> = ways.map(|(from, to)| transfer(from, to)).collect();
+        drop(going);
+        (transfers, pause.join().unwrap())
+    });
+    eprintln!("the longest pause {pause:?}; {counters:?}");
+    assert!(pause < PACKET_TIMEOUT, "nothing arrived for {pause:?}");
+    assert!(paths.iter().all(|paths| !paths.has_changed().unwrap()), "a path was taken for dead");
+    let transfers = transfers.expect("all transfers succeed");
+    eprintln!("{} transfers of 4 MiB, the slowest in {:?}", transfers.len(), transfers.iter().max());
+}
+
+fn transfer(from: &Node, to: &Node) -> io::Result<Duration> {
+    let began = Instant::now();
+    assert_eq!(from.pod.stream_within(OPENS_WITHIN, &to.pod, to.addresses()[0], 4 << 20)?, from.addresses()[0]);
+    Ok(began.elapsed())
+}
+
+/// The longest time in which one of them received nothing. Counted in looks, so that a machine that stands still as a whole adds none.
+fn longest_pause(counters: [&Counters; 2], ended: &Receiver<()>) -> Duration {
+    let (mut seen, mut longest) = ([(0, 0); 2], 0);
+    while ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
+        for (of, (received, looks)) in counters.iter().zip(&mut seen) {
+            let now = count(&of.received);
+            *looks = if std::mem::replace(received, now) == now { *looks + 1 } else { 0 };
+            longest = longest.max(*looks);
+        }
+    }
+    LOOK * longest
+}
+
+/// Datagrams that nobody reads, as many as go, until it is dropped.
+pub(super) struct Flood(Arc<AtomicBool>, Option<JoinHandle<()>>);
+
+impl Flood {
+    pub(super) fn start(from: &Node, to: &Node) -> Self {
+        let (ended, address) = (Arc::new(AtomicBool::new(false)), SocketAddr::new(to.addresses()[0], 9));
+        let (socket, end) = (from.pod.run(|| UdpSocket::bind("0.0.0.0:0").unwrap()), ended.clone());
+        let run = move || {
+            while !end.load(Ordering::Relaxed) {
+                let _ = socket.send_to(&[7; 1200], address);
+                thread::yield_now();
+            }
+        };
+        Self(ended, Some(thread::spawn(run)))
+    }
+}
+
+impl Drop for Flood {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+        self.1.take().into_iter().for_each(|thread| drop(thread.join()));
+    }
+}

@@ -1,0 +1,201 @@
+//! Packets from here to others: a thread reads them from a queue of the device, seals them, and sends as many at once as the kernel takes
+//! ([`Outbox`]).
+
+use std::{
+    io::{self, ErrorKind},
+    net::IpAddr,
+    sync::Arc,
+    time::Instant,
+};
+
+use bytes::Bytes;
+use tokio::task::yield_now;
+use tracing::debug;
+
+use super::{
+    Counters,
+    engine::Engine,
+    offload::{self, Offload},
+    outbox::{Layout, Outbox, PACKET_MAX},
+    packet::destination,
+    port::is_too_long,
+    probe::Question,
+    sealed::Sealed,
+    segment::{Segments, Unfit},
+    too_big::too_big,
+    tunnel::Tunnel,
+};
+use net_cluster::cipher::{HEADER, Kind, OVERHEAD};
+
+/// Packets that are read before those who wait for this thread have their turn.
+const TURN: usize = 64;
+
+impl Engine {
+    /// Serves one queue until the device fails.
+    pub(super) async fn uplink(self: Arc<Self>, queue: usize) -> io::Error {
+        let device = match self.device.reader(queue) {
+            Ok(device) => device,
+            Err(error) => return error,
+        };
+        let (mut buffer, mut outbox) = (vec![0; offload::LENGTH + PACKET_MAX], Outbox::new());
+        loop {
+            let mut ready = match device.readable().await {
+                Ok(ready) => ready,
+                Err(error) => return error,
+            };
+            for _ in 0..TURN {
+                if outbox.is_expecting() {
+                    self.flush(&mut outbox).await;
+                }
+                match outbox.read(device.get_ref(), &mut buffer) {
+                    Ok((length, layout)) => self.take_up(&mut outbox, &mut buffer[..length], layout).await,
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                        ready.clear_ready();
+                        break;
+                    }
+                    Err(error) => return error,
+                }
+            }
+            self.flush(&mut outbox).await;
+            yield_now().await;
+        }
+    }
+
+    /// What was read, to its owner; where its payload was laid out, it stays there if that was right.
+    async fn take_up(&self, outbox: &mut Outbox, read: &mut [u8], layout: Option<Layout>) {
+        if let Some(layout) = layout {
+            if self.seal_laid(outbox, read, layout).is_some() {
+                return;
+            }
+            outbox.gather(layout, read);
+        }
+        self.forward(outbox, read).await;
+    }
+
+    fn seal_laid(&self, outbox: &mut Outbox, read: &[u8], layout: Layout) -> Option<()> {
+        let (offload, head) = Offload::split(&read[..layout.start()])?;
+        let tunnel = self.tunnel_to(destination(head)?)?;
+        let sealed = tunnel.sealed()?;
+        let length = read.len() - offload::LENGTH;
+        let segments = Segments::laid(&offload, head, length, layout.step, sealed.limit())?;
+        (0..segments.count()).for_each(|place| seal(outbox, sealed, &segments, place));
+        outbox.expect(Some(layout));
+        outbox.tunnel = Some(tunnel);
+        Some(())
+    }
+
+    /// What was read, to its owner.
+    async fn forward(&self, outbox: &mut Outbox, read: &[u8]) {
+        let Some((offload, packet)) = Offload::split(read) else { return Counters::add(&self.counters.malformed, 1) };
+        let Some(tunnel) = destination(packet).and_then(|address| self.tunnel_to(address)) else {
+            return Counters::add(&self.counters.unrouted, 1);
+        };
+        let limit = tunnel.sealed().map_or_else(|| tunnel.limit(), Sealed::limit);
+        if limit == 0 {
+            return Counters::add(&self.counters.unrouted, 1);
+        }
+        let segments = match Segments::of(&offload, packet, limit) {
+            Ok(segments) => segments,
+            Err(Unfit::TooLong) => return self.answer(packet, limit),
+            Err(Unfit::Malformed) => return Counters::add(&self.counters.malformed, 1),
+        };
+        Counters::add(&self.counters.too_long, usize::from(segments.is_shortened));
+        if tunnel.sealed().is_some() {
+            self.pack(outbox, &tunnel, &segments).await;
+        } else {
+            self.flush(outbox).await;
+            let mut packets: Vec<Bytes> = segments.complete().map(Bytes::from).collect();
+            let count = packets.len();
+            let unsent = tunnel.send(&mut packets).await;
+            self.count(count - unsent, count);
+        }
+    }
+
+    fn tunnel_to(&self, address: IpAddr) -> Option<Arc<Tunnel>> {
+        self.directory.routes.load().find(address)?.tunnel.load_full()
+    }
+
+    /// Tells a sender that its packet is too long.
+    fn answer(&self, packet: &[u8], limit: usize) {
+        Counters::add(&self.counters.too_long, 1);
+        if let Some(Err(error)) = too_big(packet, limit).map(|answer| self.device.write_one(&answer)) {
+            debug!(%error, "a sender was not told that its packets are too long");
+        }
+    }
+
+    async fn pack(&self, outbox: &mut Outbox, tunnel: &Arc<Tunnel>, segments: &Segments<'_>) {
+        if !outbox.tunnel.as_ref().is_some_and(|present| Arc::ptr_eq(present, tunnel)) {
+            self.flush(outbox).await;
+            outbox.tunnel = Some(tunnel.clone());
+        }
+        let Some(sealed) = tunnel.sealed() else { return };
+        for place in 0..segments.count() {
+            if !outbox.has_room(segments.length(place) + OVERHEAD) {
+                self.flush(outbox).await;
+            }
+            seal(outbox, sealed, segments, place);
+        }
+        outbox.expect(segments.layout().and_then(|(head, step)| Layout::of(head, step)));
+    }
+
+    /// Sends what has gathered, and what the path is to be asked.
+    async fn flush(&self, outbox: &mut Outbox) {
+        let Some(tunnel) = outbox.tunnel.clone().filter(|_| !outbox.is_empty()) else { return };
+        let (batches, step) = outbox.take();
+        // Its key was used up just now.
+        let Some(sealed) = tunnel.sealed() else { return };
+        let way = sealed.way();
+        let mut is_refused = false;
+        for batch in batches {
+            let sent = self.port.send(way, batch, step).await;
+            let count = batch.len().div_ceil(step);
+            self.count(if sent.is_ok() { count } else { 0 }, count);
+            is_refused |= sent.is_err_and(|error| is_too_long(&error));
+        }
+        if is_refused {
+            sealed.probe(|probe| probe.refused(Instant::now()));
+        }
+        if let Some(question) = sealed.ask() {
+            self.ask(sealed, question).await;
+        }
+    }
+
+    fn count(&self, sent: usize, of: usize) {
+        Counters::add(&self.counters.sent, sent);
+        Counters::add(&self.counters.unsent, of - sent);
+    }
+
+    async fn ask(&self, sealed: &Sealed, question: Question) {
+        let way = sealed.way();
+        let question_of = |length: usize| {
+            let mut datagram = vec![0; length + OVERHEAD];
+            sealed.seal(Kind::Probe, &mut datagram);
+            datagram
+        };
+        // What is lost, or longer than the first device takes, is the answer.
+        match question {
+            Question::Still(length) => {
+                let both = [question_of(length), question_of(length)].concat();
+                let _ = self.port.send(way, &both, length + OVERHEAD).await;
+            }
+            Question::Which(lengths) => {
+                for length in lengths {
+                    let _ = self.port.send(way, &question_of(length), length + OVERHEAD).await;
+                }
+            }
+        }
+        if sealed.probe(|probe| probe.loses_segments()) {
+            self.port.send_apart();
+        }
+    }
+}
+
+/// Writes and seals one of several segments in the place where it is sent from.
+fn seal(outbox: &mut Outbox, sealed: &Sealed, segments: &Segments<'_>, place: usize) {
+    let kind = if segments.is_partial { Kind::Partial } else { Kind::Packet };
+    let length = segments.length(place);
+    outbox.add(OVERHEAD + length, |datagram| {
+        segments.write(place, &mut datagram[HEADER..HEADER + length]);
+        sealed.seal(kind, datagram);
+    });
+}

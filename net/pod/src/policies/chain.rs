@@ -1,0 +1,280 @@
+//! The rules of a chain: who passes returns to where the chain was called, everybody else is dropped. Pure. Main function: [`rules`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ipnet::IpNet;
+
+use super::objects::{Action, Allowed, Peer, PodRules, Ports, Ruled};
+use crate::services::Family;
+use crate::services::chain::{digit, header};
+use crate::services::objects::Protocol;
+use net_cluster::key::sha256;
+
+/// Which way connections go, as the pod sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Direction {
+    Ingress,
+    Egress,
+}
+
+impl Direction {
+    /// Where the other side's address is.
+    fn other(self) -> &'static str {
+        match self {
+            Self::Ingress => "saddr",
+            Self::Egress => "daddr",
+        }
+    }
+
+    /// The map that leads from a pod's address to its chain.
+    pub(super) fn map(self) -> &'static str {
+        match self {
+            Self::Ingress => "ingress",
+            Self::Egress => "egress",
+        }
+    }
+}
+
+/// Name of a set of addresses.
+pub(super) fn peers(family: Family, id: &str) -> String {
+    format!("peers{}_{id}", digit(family))
+}
+
+/// Name of a set of addresses and ports.
+pub(super) fn ports(family: Family, id: &str) -> String {
+    format!("ports{}_{id}", digit(family))
+}
+
+/// Name of the chain that has these rules: pods under the same rules share it.
+pub(super) fn name(direction: Direction, rules: &[String]) -> String {
+    let digest = sha256(&[rules.join("\n").as_bytes()]);
+    let digits: String = digest.iter().take(10).map(|byte| format!("{byte:02x}")).collect();
+    format!("{}_{digits}", direction.map())
+}
+
+/// Where the packets of a pod's connections go, and the chains that this needs, each after those that it leads to.
+pub(super) fn chains(direction: Direction, rules: &PodRules) -> (String, Vec<Vec<String>>) {
+    let (own, admin, baseline) = match direction {
+        Direction::Ingress => (&rules.ingress, &rules.admin.ingress, &rules.baseline.ingress),
+        Direction::Egress => (&rules.egress, &rules.admin.egress, &rules.baseline.egress),
+    };
+    let goto = |chain: &[String]| format!("goto {}", name(direction, chain));
+    let second = match own {
+        Some(allowed) => Some(self::rules(direction, allowed)),
+        None => (!baseline.is_empty()).then(|| ruled(direction, baseline, PASS)),
+    };
+    let next = second.as_deref().map_or_else(|| PASS.to_owned(), goto);
+    let first = (!admin.is_empty()).then(|| ruled(direction, admin, &next));
+    let entry = first.as_deref().map_or(next, goto);
+    (entry, second.into_iter().chain(first).collect())
+}
+
+/// Who returns from a chain is let through.
+const PASS: &str = "return";
+
+/// Rules of administrators, in their order; whom none means, goes on.
+fn ruled(direction: Direction, rules: &[Ruled], next: &str) -> Vec<String> {
+    let verdict = |action| match action {
+        Action::Accept => PASS,
+        Action::Deny => "drop",
+        Action::Pass => next,
+    };
+    let line = |rule: &Ruled| {
+        let verdict = verdict(rule.action);
+        conditions(direction, &rule.connections).into_iter().map(move |one| format!("{one}{verdict}"))
+    };
+    rules.iter().flat_map(line).chain([next.to_owned()]).collect()
+}
+
+/// As nft reads them.
+pub(super) fn rules(direction: Direction, allowed: &[Allowed]) -> Vec<String> {
+    let conditions = conditions(direction, allowed);
+    if conditions.contains("") {
+        return vec![PASS.to_owned()];
+    }
+    conditions.into_iter().map(|one| format!("{one}{PASS}")).chain(["drop".to_owned()]).collect()
+}
+
+/// What is true of the connections that are meant: one of these; an empty one is true of all. Blocks on the same ports are one set.
+fn conditions(direction: Direction, allowed: &[Allowed]) -> BTreeSet<String> {
+    let mut passes = BTreeSet::new();
+    let mut blocks: BTreeMap<_, Vec<IpNet>> = BTreeMap::new();
+    for one in allowed {
+        match &one.peer {
+            Peer::Block { cidr, except } if except.is_empty() => blocks.entry(&one.ports).or_default().push(*cidr),
+            peer => passes.extend(Family::ALL.iter().flat_map(|family| {
+                let peer = address(direction, *family, peer);
+                peer.into_iter().flat_map(|peer| with_ports(*family, &peer, one.ports.as_deref()))
+            })),
+        }
+    }
+    for (ports, blocks) in blocks {
+        for family in Family::ALL {
+            let peer = within(direction, family, &blocks, false);
+            passes.extend(peer.into_iter().flat_map(|peer| with_ports(family, &peer, ports.as_deref())));
+        }
+    }
+    passes
+}
+
+/// What the other side's address must be; `None` where it can't be of this family.
+fn address(direction: Direction, family: Family, peer: &Peer) -> Option<String> {
+    match peer {
+        Peer::Any => Some(String::new()),
+        Peer::Set(id) => Some(format!("{} {} @{} ", header(family), direction.other(), peers(family, id))),
+        Peer::Block { cidr, except } => {
+            let inside = within(direction, family, &[*cidr], false)?;
+            Some(inside + &within(direction, family, except, true).unwrap_or_default())
+        }
+    }
+}
+
+/// An address within ranges, or outside of them.
+fn within(direction: Direction, family: Family, ranges: &[IpNet], outside: bool) -> Option<String> {
+    let ours: Vec<IpNet> = ranges.iter().filter(|range| Family::of(&range.addr()) == family).copied().collect();
+    // Overlapping ranges would be refused.
+    let ours = IpNet::aggregate(&ours);
+    let all = match family {
+        Family::V4 => "meta nfproto ipv4 ",
+        Family::V6 => "meta nfproto ipv6 ",
+    };
+    if !outside && ours.iter().any(|range| range.prefix_len() == 0) {
+        return Some(all.to_owned());
+    }
+    let not = if outside { "!= " } else { "" };
+    let texts: Vec<String> = ours.iter().map(ToString::to_string).collect();
+    (!ours.is_empty()).then(|| format!("{} {} {not}{{ {} }} ", header(family), direction.other(), texts.join(", ")))
+}
+
+fn with_ports(family: Family, peer: &str, told: Option<&[Ports]>) -> Vec<String> {
+    let Some(told) = told else { return vec![peer.to_owned()] };
+    let named = told.iter().filter_map(|one| match one {
+        Ports::Named(id) => Some(format!("{} daddr . meta l4proto . th dport @{}", header(family), ports(family, id))),
+        Ports::Range { .. } => None,
+    });
+    let by_number = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter().filter_map(|one| numbers(one, told));
+    by_number.chain(named).map(|ports| format!("{peer}{ports} ")).collect()
+}
+
+/// The ports of one protocol, none of them twice: that would be refused.
+fn numbers(wanted: Protocol, told: &[Ports]) -> Option<String> {
+    let mut ranges: Vec<(u16, u16)> = told
+        .iter()
+        .filter_map(|one| match one {
+            Ports::Range { protocol, first, last } if *protocol == wanted => Some((*first, *last)),
+            _ => None,
+        })
+        .collect();
+    ranges.sort_unstable();
+    let mut merged: Vec<(u16, u16)> = Vec::new();
+    for (first, last) in ranges {
+        match merged.last_mut() {
+            Some((_, end)) if first <= end.saturating_add(1) => *end = last.max(*end),
+            _ => merged.push((first, last)),
+        }
+    }
+    let protocol = match wanted {
+        Protocol::Tcp => "tcp",
+        Protocol::Udp => "udp",
+        Protocol::Sctp => "sctp",
+    };
+    let text = |(first, last): &(u16, u16)| if first == last { first.to_string() } else { format!("{first}-{last}") };
+    match merged.as_slice() {
+        [] => None,
+        [(0, u16::MAX)] => Some(format!("meta l4proto {protocol}")),
+        ranges => Some(format!("{protocol} dport {{ {} }}", ranges.iter().map(text).collect::<Vec<_>>().join(", "))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn check(direction: Direction, allowed: &Value, expect: &[&str]) {
+        let allowed: Vec<Allowed> = serde_json::from_value(allowed.clone()).unwrap();
+        assert_eq!(rules(direction, &allowed), expect);
+    }
+
+    #[test]
+    fn who_passes_returns_and_the_rest_is_dropped() {
+        let any = json!({ "peer": "any", "ports": null });
+        let set = json!({ "peer": { "set": "ab" }, "ports": null });
+        check(Direction::Ingress, &json!([]), &["drop"]);
+        check(Direction::Ingress, &json!([set, any]), &["return"]);
+        check(
+            Direction::Ingress,
+            &json!([set]),
+            &["ip saddr @peers4_ab return", "ip6 saddr @peers6_ab return", "drop"],
+        );
+    }
+
+    #[test]
+    fn ports_are_merged_by_protocol() {
+        let range = |protocol: &str, first: u16, last: u16| json!({ "range": { "protocol": protocol, "first": first, "last": last } });
+        let ports = json!([range("TCP", 80, 80), range("TCP", 70, 79), range("TCP", 443, 443), range("UDP", 0, 65535)]);
+        check(
+            Direction::Egress,
+            &json!([{ "peer": "any", "ports": ports }]),
+            &["meta l4proto udp return", "tcp dport { 70-80, 443 } return", "drop"],
+        );
+        check(
+            Direction::Egress,
+            &json!([{ "peer": { "block": { "cidr": "10.0.0.0/8", "except": [] } }, "ports": [{ "named": "cd" }] }]),
+            &["ip daddr { 10.0.0.0/8 } ip daddr . meta l4proto . th dport @ports4_cd return", "drop"],
+        );
+    }
+
+    #[test]
+    fn administrators_are_asked_first_and_where_nobody_else_says_anything() {
+        let set = |id: &str| json!([{ "peer": { "set": id }, "ports": null }]);
+        let any = json!([{ "peer": "any", "ports": null }]);
+        let ruled = |all: &[(&str, &Value)]| -> Value {
+            all.iter().map(|(action, connections)| json!({ "action": action, "connections": connections })).collect()
+        };
+        let admin = ruled(&[("accept", &set("a")), ("pass", &set("b")), ("deny", &any)]);
+        let both = |own: Value| {
+            let baseline = ruled(&[("deny", &set("c"))]);
+            let rules = json!({
+                "addresses": [], "ingress": own, "egress": null,
+                "admin": { "ingress": admin, "egress": [] }, "baseline": { "ingress": baseline, "egress": [] },
+            });
+            let rules = PodRules::read(rules.to_string().as_bytes()).unwrap();
+            assert_eq!(chains(Direction::Egress, &rules), (PASS.to_owned(), Vec::new()));
+            chains(Direction::Ingress, &rules)
+        };
+        for (own, second) in [
+            (Value::Null, ["ip saddr @peers4_c drop", "ip6 saddr @peers6_c drop", "return"].as_slice()),
+            (json!([]), &["drop"]),
+        ] {
+            let (entry, chains) = both(own);
+            assert_eq!(chains[0], second);
+            let next = format!("goto {}", name(Direction::Ingress, &chains[0]));
+            let expect = ["ip saddr @peers4_a return", "ip6 saddr @peers6_a return"].map(str::to_owned);
+            let passed = [format!("ip saddr @peers4_b {next}"), format!("ip6 saddr @peers6_b {next}")];
+            assert_eq!(chains[1], [&expect[..], &passed, &["drop".to_owned(), next]].concat());
+            assert_eq!(entry, format!("goto {}", name(Direction::Ingress, &chains[1])));
+        }
+    }
+
+    #[test]
+    fn blocks_are_one_set_unless_they_have_exceptions() {
+        let block = |cidr: &str, except: &[&str]| json!({ "peer": { "block": { "cidr": cidr, "except": except } }, "ports": null });
+        check(
+            Direction::Ingress,
+            &json!([
+                block("10.0.0.0/8", &[]),
+                block("10.1.0.0/16", &[]),
+                block("fd00::/8", &[]),
+                block("192.0.2.0/24", &[])
+            ]),
+            &["ip saddr { 10.0.0.0/8, 192.0.2.0/24 } return", "ip6 saddr { fd00::/8 } return", "drop"],
+        );
+        check(
+            Direction::Egress,
+            &json!([block("0.0.0.0/0", &["10.0.0.0/8", "10.2.0.0/16"])]),
+            &["meta nfproto ipv4 ip daddr != { 10.0.0.0/8 } return", "drop"],
+        );
+    }
+}

@@ -1,0 +1,80 @@
+//! The table's fixed part: where packets are caught, and the maps that lead to pods' chains. Pure. Main function: [`text`].
+//!
+//! What a node sends to its own pods passes: its probes depend on it. What a pod sends to its own node is judged by administrators' rules
+//! alone. The exception is the cluster's DNS, which every node answers itself where others have pods for it: asking it is judged like any
+//! connection.
+
+use std::fmt::Write;
+
+use ipnet::IpNet;
+
+use super::chain::Direction;
+use crate::services::chain::{digit, header};
+use crate::services::skeleton::ranges;
+use crate::services::{Facts, Family};
+use net_cluster::key::sha256;
+
+/// The table, in the node's own network namespace.
+pub(super) const TABLE: &str = "inet mesh_policies";
+
+/// The map that leads from a pod's address to the chain for what it sends to its own node.
+pub(super) const TO_NODE: &str = "to_node";
+
+/// Packets of a connection that was let through.
+const RUNNING: &str = "ct state established,related accept";
+
+/// Without it a pod would not find its way out over IPv6.
+const NEIGHBOUR_DISCOVERY: &str = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept";
+
+/// Names the fixed part, so that a table made by an older release or with other facts is told apart.
+pub(super) fn version_chain(facts: &Facts) -> String {
+    let digest = sha256(&[text(facts).as_bytes()]);
+    digest.iter().take(8).fold("version_".to_owned(), |name, byte| name + &format!("{byte:02x}"))
+}
+
+/// The fixed part, for an empty table.
+pub(super) fn text(facts: &Facts) -> String {
+    let mut out = String::new();
+    // Writing into a string cannot fail.
+    let mut chain = |name: &str, hook: &str, rules: Vec<String>| {
+        let _ = writeln!(out, "chain {TABLE} {name} {{ {hook} }}");
+        for rule in rules {
+            let _ = writeln!(out, "add rule {TABLE} {name} {rule}");
+        }
+    };
+    let (mut forwarded, mut names) = (vec![RUNNING.to_owned()], Vec::new());
+    // The node's own address in the pod network is in its pods' range.
+    let mut received = [RUNNING, "iifname lo accept", NEIGHBOUR_DISCOVERY].map(str::to_owned).to_vec();
+    let mut sets = String::new();
+    for family in Family::ALL {
+        let (ip, digit) = (header(family), digit(family));
+        let address = match family {
+            Family::V4 => "ipv4_addr",
+            Family::V6 => "ipv6_addr",
+        };
+        let _ = writeln!(sets, "set {TABLE} selves{digit} {{ type {address} . {address}; }}");
+        for map in [Direction::Egress.map(), Direction::Ingress.map(), TO_NODE] {
+            let _ = writeln!(sets, "map {TABLE} {map}{digit} {{ type {address} : verdict; }}");
+        }
+        let Some(own) = ranges(&facts.own_pods, family) else { continue };
+        // A pod may reach itself, also through a Service.
+        forwarded.push(format!("{ip} saddr . {ip} daddr @selves{digit} accept"));
+        for (direction, side) in [(Direction::Egress, "saddr"), (Direction::Ingress, "daddr")] {
+            let map = format!("{}{digit}", direction.map());
+            chain(&format!("of_{map}"), "", vec![format!("{ip} {side} vmap @{map}"), "drop".into()]);
+            forwarded.push(format!("{ip} {side} {own} jump of_{map}"));
+        }
+        let dns: Vec<IpNet> = facts.own_services.iter().copied().map(IpNet::from).collect();
+        if let Some(dns) = ranges(&dns, family) {
+            names.push(format!("ct state new {ip} saddr {own} {ip} daddr {dns} jump of_egress{digit}"));
+            received.push(format!("{ip} daddr {dns} accept"));
+        }
+        chain(&format!("of_{TO_NODE}{digit}"), "", vec![format!("{ip} saddr vmap @{TO_NODE}{digit}"), "drop".into()]);
+        received.push(format!("{ip} saddr {own} jump of_{TO_NODE}{digit}"));
+    }
+    chain("forwarded", "type filter hook forward priority 0; policy accept;", forwarded);
+    chain("received", "type filter hook input priority 0; policy accept;", received);
+    // Before the port may be changed to the one where names are answered.
+    chain("names", "type filter hook prerouting priority -105; policy accept;", names);
+    sets + &out
+}

@@ -1,0 +1,257 @@
+//! The table as a state machine, and what the kernel makes of it: a node with pods in namespaces of its own, which needs root.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::services::tests::lab::{Connection, Datagrams, Lab, NODE, NODE_V6, ask, serve};
+use crate::services::tests::{facts, service, slice};
+use crate::services::{Nft, ObjectKey};
+
+fn key(name: &str) -> ObjectKey {
+    ObjectKey::new("default", name)
+}
+
+fn rules(address: &str, ingress: &Value, egress: &Value) -> Option<PodRules> {
+    let json = json!({ "addresses": [address], "ingress": ingress, "egress": egress });
+    PodRules::read(json.to_string().as_bytes()).ok()
+}
+
+fn member(address: &str, sets: &[&str], ports: &Value) -> Option<Member> {
+    let json = json!({ "addresses": [address], "sets": sets, "ports": ports });
+    Member::read(json.to_string().as_bytes()).ok()
+}
+
+fn from_set(id: &str) -> Value {
+    json!([{ "peer": { "set": id }, "ports": null }])
+}
+
+/// What a change of one isolated pod and its one peer costs: lines of the transaction.
+fn check(change: impl FnOnce(&mut Table), expect: &[&str]) {
+    let mut table = Table::new(facts());
+    let rules = rules("10.42.0.2", &from_set("ab"), &Value::Null);
+    let allowed = rules.iter().flat_map(|rules| rules.ingress.clone()).flatten().collect::<Vec<_>>();
+    table.set_rules(key("a"), rules);
+    table.set_member(key("b"), member("10.42.1.2", &["ab"], &json!([])));
+    table.batch();
+    change(&mut table);
+    // Chains are named by their rules.
+    let chain = chain::name(chain::Direction::Ingress, &chain::rules(chain::Direction::Ingress, &allowed));
+    let text = table.batch().text().replace(&chain, "ingress_CHAIN");
+    assert_eq!(text.lines().collect::<Vec<_>>(), expect);
+    assert!(table.batch().is_empty(), "once is enough");
+}
+
+#[test]
+fn a_peer_is_an_element_and_a_pod_under_known_rules_as_well() {
+    check(
+        |table| table.set_member(key("c"), member("10.42.1.3", &["ab"], &json!([]))),
+        &["add element inet mesh_policies peers4_ab { 10.42.1.3 }"],
+    );
+    check(|table| table.set_member(key("b"), None), &["delete element inet mesh_policies peers4_ab { 10.42.1.2 }"]);
+    check(
+        |table| table.set_rules(key("d"), rules("10.42.0.3", &from_set("ab"), &Value::Null)),
+        &[
+            "add element inet mesh_policies egress4 { 10.42.0.3 : return }",
+            "add element inet mesh_policies ingress4 { 10.42.0.3 : goto ingress_CHAIN }",
+            "add element inet mesh_policies selves4 { 10.42.0.3 . 10.42.0.3 }",
+            "add element inet mesh_policies to_node4 { 10.42.0.3 : return }",
+        ],
+    );
+    check(|table| table.set_rules(key("a"), rules("10.42.0.2", &from_set("ab"), &Value::Null)), &[]);
+}
+
+#[test]
+fn rules_that_nobody_has_are_taken_away_after_who_named_them() {
+    check(
+        |table| {
+            table.set_rules(key("a"), rules("10.42.0.2", &Value::Null, &Value::Null));
+            table.set_member(key("b"), None);
+        },
+        &[
+            "delete element inet mesh_policies ingress4 { 10.42.0.2 }",
+            "delete element inet mesh_policies peers4_ab { 10.42.1.2 }",
+            "delete element inet mesh_policies selves4 { 10.42.0.2 . 10.42.0.2 }",
+            "add element inet mesh_policies ingress4 { 10.42.0.2 : return }",
+            "flush chain inet mesh_policies ingress_CHAIN",
+            "delete chain inet mesh_policies ingress_CHAIN",
+            "delete set inet mesh_policies peers4_ab",
+            "delete set inet mesh_policies peers6_ab",
+        ],
+    );
+}
+
+/// Two pods of a node that has policies.
+struct Pods {
+    lab: Lab,
+    enforcer: Enforcer,
+}
+
+impl Pods {
+    fn start() -> Self {
+        let mut lab = Lab::start();
+        lab.change(|_| {});
+        let mut table = Table::new(facts());
+        table.set_wanted(true);
+        Self { lab, enforcer: Enforcer::new(table, Nft::default()) }
+    }
+
+    fn change(&mut self, change: impl FnOnce(&mut Table)) -> usize {
+        change(&mut self.enforcer.table);
+        let enforcer = &mut self.enforcer;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        self.lab.node.run(|| {
+            runtime.block_on(async {
+                enforcer.look().await.unwrap();
+                enforcer.sync().await.unwrap()
+            })
+        })
+    }
+
+    /// A new process that knows the same.
+    fn restart(&mut self, fill: impl FnOnce(&mut Table)) -> usize {
+        let mut table = Table::new(facts());
+        table.set_wanted(true);
+        self.enforcer = Enforcer::new(table, Nft::default());
+        self.change(fill)
+    }
+}
+
+fn open(table: &mut Table, name: &str, ip: IpAddr) {
+    table.set_rules(key(name), rules(&ip.to_string(), &Value::Null, &Value::Null));
+}
+
+fn is_dropped<T: std::fmt::Debug>(answer: std::io::Result<T>) {
+    let kind = answer.unwrap_err().kind();
+    assert!([ErrorKind::TimedOut, ErrorKind::WouldBlock].contains(&kind), "{kind:?}");
+}
+
+#[test]
+fn pods_are_judged_at_both_ends_and_running_connections_go_on() {
+    let mut pods = Pods::start();
+    let ((a, a_ip), (b, b_ip)) = (pods.lab.pod("a"), pods.lab.pod("b"));
+    serve(&a, "a", 8080);
+    let to_a = format!("{a_ip}:8080");
+    let mut running = Connection::open(&b, &to_a).unwrap();
+    running.ask().unwrap();
+    pods.change(|_| {});
+    is_dropped(ask(&b, &to_a));
+    assert!(ask(&pods.lab.node, &to_a).is_ok(), "its own node reaches a pod that is not known yet");
+    pods.change(|table| {
+        open(table, "a", a_ip);
+        open(table, "b", b_ip);
+    });
+    assert!(ask(&b, &to_a).is_ok());
+    pods.change(|table| table.set_rules(key("a"), rules(&a_ip.to_string(), &from_set("ab"), &Value::Null)));
+    is_dropped(ask(&b, &to_a));
+    assert!(ask(&pods.lab.node, &to_a).is_ok() && running.ask().is_ok());
+    pods.change(|table| table.set_member(key("b"), member(&b_ip.to_string(), &["ab"], &json!([]))));
+    assert!(ask(&b, &to_a).is_ok());
+    pods.change(|table| table.set_rules(key("b"), rules(&b_ip.to_string(), &Value::Null, &json!([]))));
+    is_dropped(ask(&b, &to_a));
+    let named = json!([{ "peer": "any", "ports": [{ "named": "cd" }] }]);
+    pods.change(|table| {
+        table.set_member(key("a"), member(&a_ip.to_string(), &[], &json!([["cd", "TCP", 8080]])));
+        table.set_rules(key("b"), rules(&b_ip.to_string(), &Value::Null, &named));
+    });
+    assert!(ask(&b, &to_a).is_ok());
+    is_dropped(Datagrams::open(&b, &to_a).ask());
+    let fill = |table: &mut Table| {
+        table.set_member(key("a"), member(&a_ip.to_string(), &[], &json!([["cd", "TCP", 8080]])));
+        table.set_rules(key("b"), rules(&b_ip.to_string(), &Value::Null, &named));
+        open(table, "a", a_ip);
+    };
+    assert!(pods.restart(fill) > 0, "what changed meanwhile, and the rest is as it was");
+    assert_eq!(pods.restart(fill), 0, "nothing had to change");
+    assert!(ask(&b, &to_a).is_ok());
+    pods.change(|table| table.set_wanted(false));
+    assert!(Datagrams::open(&b, &to_a).ask().is_ok(), "no table, no rules");
+}
+
+#[test]
+fn services_are_judged_by_who_answers_and_who_asks() {
+    let mut pods = Pods::start();
+    let ((a, a_ip), (b, b_ip)) = (pods.lab.pod("a"), pods.lab.pod("b"));
+    serve(&a, "a", 8080);
+    serve(&b, "b", 8080);
+    let spec = json!({ "type": "NodePort", "ports": [{ "port": 80, "nodePort": 30080 }] });
+    pods.lab.change(|table| {
+        table.set_service(crate::services::tests::key("web"), service("10.43.0.5", &spec));
+        let endpoints = [(a_ip.to_string(), "n1")];
+        table.set_slice(crate::services::tests::key("web-1"), slice("web", "TCP", 8080, &endpoints));
+    });
+    let only = |port: u16| {
+        let range = json!({ "range": { "protocol": "TCP", "first": port, "last": port } });
+        json!([{ "peer": { "set": "ab" }, "ports": [range] }])
+    };
+    let node_port = format!("{NODE}:30080");
+    for (port, passes) in [(80, false), (8080, true)] {
+        pods.change(|table| {
+            open(table, "b", b_ip);
+            table.set_member(key("b"), member(&b_ip.to_string(), &["ab"], &json!([])));
+            table.set_rules(key("a"), rules(&a_ip.to_string(), &only(port), &json!([])));
+        });
+        for to in ["10.43.0.5:80", &node_port] {
+            assert_eq!(ask(&b, to).is_ok(), passes, "{to} by {port}");
+        }
+    }
+    assert_eq!(ask(&b, &node_port).unwrap(), format!("a {b_ip}"), "a pod is seen as itself");
+    assert!(ask(&a, "10.43.0.5:80").is_ok(), "a pod reaches itself");
+    is_dropped(ask(&a, &format!("{b_ip}:8080")));
+}
+
+#[test]
+fn only_administrators_keep_a_pod_from_its_own_node() {
+    let mut pods = Pods::start();
+    let (a, addresses) = pods.lab.dual_pod("a");
+    serve(&pods.lab.node, "node", 8080);
+    serve(&a, "a", 8080);
+    let deny =
+        json!({ "ingress": [], "egress": [{ "action": "deny", "connections": [{ "peer": "any", "ports": null }] }] });
+    // The first one finds pod and node unknown to each other, so that they have to ask for their neighbours.
+    for (mut rules, passes) in [
+        (json!({ "admin": deny }), false),
+        (json!({ "baseline": deny }), false),
+        (json!({ "baseline": deny, "egress": [] }), true),
+        (json!({ "egress": [] }), true),
+    ] {
+        rules["addresses"] = json!(addresses);
+        pods.change(|table| table.set_rules(key("a"), PodRules::read(rules.to_string().as_bytes()).ok()));
+        for address in &addresses {
+            assert!(ask(&pods.lab.node, &SocketAddr::new(*address, 8080).to_string()).is_ok(), "probes: {rules}");
+        }
+        for to in [format!("{NODE}:8080"), format!("[{NODE_V6}]:8080")] {
+            assert_eq!(ask(&a, &to).is_ok(), passes, "{to}: {rules}");
+        }
+    }
+    assert!(ask(&pods.lab.node, "10.42.0.1:8080").is_ok(), "the node is none of its pods");
+}
+
+#[test]
+fn the_clusters_names_are_asked_as_policies_allow() {
+    let mut pods = Pods::start();
+    let (a, a_ip) = pods.lab.pod("a");
+    pods.lab.node.add_address("lo", "10.43.0.10".parse().unwrap());
+    // Answered at another port, as where the usual one is taken, and from the address that was asked.
+    let server = pods.lab.node.run(|| std::net::UdpSocket::bind("10.43.0.10:10053").unwrap());
+    std::thread::spawn(move || {
+        let mut byte = [0];
+        while let Ok((_, peer)) = server.recv_from(&mut byte) {
+            let _ = server.send_to(b"names", peer);
+        }
+    });
+    pods.lab.change(|table| table.set_dns_port(Some(10_053)));
+    let ask_names = |a: &_| Datagrams::open(a, "10.43.0.10:53").ask();
+    pods.change(|table| table.set_rules(key("a"), rules(&a_ip.to_string(), &Value::Null, &json!([]))));
+    is_dropped(ask_names(&a));
+    let names =
+        json!([{ "peer": { "set": "ee" }, "ports": [{ "range": { "protocol": "UDP", "first": 53, "last": 53 } }] }]);
+    pods.change(|table| {
+        table.set_member(key("dns"), member("10.43.0.10", &["ee"], &json!([])));
+        table.set_rules(key("a"), rules(&a_ip.to_string(), &Value::Null, &names));
+    });
+    assert!(ask_names(&a).is_ok());
+    is_dropped(ask(&a, "10.43.0.10:53"));
+}
