@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use net_cluster::{NodeId, Protocol, calls};
-use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::{
     codec,
@@ -45,7 +44,11 @@ impl Node {
     pub async fn snapshot_now(&self) -> Result<u64, MembershipError> {
         let raft = &self.inner.raft;
         let ended = |why: &dyn std::fmt::Display| MembershipError::Unknown(why.to_string());
-        let wanted = raft.metrics().borrow_watched().last_applied;
+        // The metrics are published after the state machine has applied an entry, so they can miss an acknowledged write.
+        let committed = raft.with_raft_state(|state| state.local_committed().copied()).await;
+        let wanted = committed.map_err(|fatal| ended(&fatal))?;
+        let applied = raft.wait(None).metrics(|metrics| metrics.last_applied >= wanted, "snapshot").await;
+        applied.map_err(|error| ended(&error))?;
         let (mut progress, mut failures) = (raft.watch_snapshot_progress(), self.snapshots.failures());
         // One that was being written when it was asked for may be older: then another follows.
         while progress.get() < wanted {
