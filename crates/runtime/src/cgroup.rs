@@ -337,10 +337,7 @@ mod tests {
             Cgroups::PerController(root) => CONTROLLERS.iter().map(|controller| root.join(controller)).collect(),
         };
         let places: Vec<PathBuf> = places.into_iter().map(|place| place.join(relative(&group))).collect();
-        if groups.bound(&group, &Resources::default()).is_err() {
-            eprintln!("not run: this host lets nobody make control groups");
-            return;
-        }
+        groups.bound(&group, &Resources::default()).expect("this test needs a writable cgroup file system");
         let mut running = std::process::Command::new("sleep").arg("60").spawn().expect("it starts");
         for place in &places {
             fs::write(place.join("cgroup.procs"), running.id().to_string()).expect("it is moved");

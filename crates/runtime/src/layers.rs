@@ -188,9 +188,7 @@ mod tests {
 
     #[test]
     fn what_a_layer_removes_is_gone() {
-        if !nix::unistd::geteuid().is_root() {
-            return eprintln!("skipped: layers that remove something need root");
-        }
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root to create whiteout files");
         check(&[&["etc/passwd!"], &["etc/passwd=old"]], "/etc/passwd", None);
         check(&[&["etc!"], &["etc/passwd=old"]], "/etc/passwd", None);
         check(&[&["etc"], &["etc/passwd=old"]], "/etc/passwd", None);

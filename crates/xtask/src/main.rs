@@ -9,6 +9,7 @@ mod demo;
 mod fuzz;
 mod kubectl;
 mod package;
+mod prerequisites;
 mod soak;
 mod system;
 mod test;

@@ -1,7 +1,7 @@
 //! `cargo xtask test`: all tests, or those that a filter names. Installs what they need, then streams their progress.
 
 use crate::{
-    kubectl,
+    kubectl, prerequisites,
     system::{self, Need},
     workspace::{Features, Workspace},
 };
@@ -52,6 +52,7 @@ pub(crate) fn run(filters: &[String]) -> Result<()> {
     let workspace = Workspace::load(Features::Default)?;
     let tools = kubectl::folder(&workspace.root.join("target/tools"))?;
     python_client(&workspace.root.join("target/tools/python"))?;
+    let skipped = prerequisites::check(&workspace.root)?;
     // Tests with real nodes use one build of the binary, not each its own. Built together with the tests: alone it would
     // have other features, and all it depends on would be built twice.
     let all = ["build", "--locked", "--profile", "fast", "--workspace", "--bins", "--tests"];
@@ -63,6 +64,9 @@ pub(crate) fn run(filters: &[String]) -> Result<()> {
             let what = ["nextest", "run", "--workspace", "--bins", "--tests", "--locked", "--cargo-profile", "fast"];
             let mut command = cargo(&what);
             command.args(["--test-threads", &threads().to_string()]);
+            if let Some(filter) = prerequisites::nextest_filter(&skipped) {
+                command.args(["--filterset", &filter]);
+            }
             command
         }
         None => {

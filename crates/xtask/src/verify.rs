@@ -1,7 +1,7 @@
 //! `cargo xtask verify` and `fix`: the gate, and what can be repaired by a program. `verify` only reads; CI runs it.
 
 use crate::{
-    codegen,
+    codegen, prerequisites,
     system::{find, run},
     test::cargo,
     tidy,
@@ -83,8 +83,7 @@ fn docs() -> Result<()> {
 /// Where `deny.toml` refuses something.
 pub(crate) fn deny() -> Result<()> {
     if find("cargo-deny").is_none() {
-        println!("skipped: cargo-deny is not installed (`cargo install --locked cargo-deny`)");
-        return Ok(());
+        return prerequisites::skip("the licence check needs cargo-deny (`cargo install --locked cargo-deny`)");
     }
     // Never from the network: the advisories lie on GitHub, which not every builder reaches. A copy counts for 90 days.
     run(&mut cargo(&["deny", "--offline", "--workspace", "check", "bans", "licenses", "sources"]))?;

@@ -21,10 +21,7 @@ const VALUE: usize = 900 << 10;
 #[test]
 fn a_full_disk_refuses_writes_and_nothing_else() {
     let root = tempfile::tempdir().unwrap();
-    let disk = match SmallDisk::mount(&root.path().join("n1"), SMALL) {
-        Ok(disk) => disk,
-        Err(error) => return println!("skipped: this user may not mount a small disk ({error})"),
-    };
+    let disk = SmallDisk::mount(&root.path().join("n1"), SMALL).expect("this test needs root to mount a tmpfs");
     let mut cluster = Cluster::start_in(root, 1).unwrap();
     let kubectl = cluster.newest(0);
     let mut steps = Steps::new();

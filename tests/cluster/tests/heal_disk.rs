@@ -24,10 +24,7 @@ const FULL: usize = 1;
 #[test]
 fn full_disks_and_damaged_logs_stop_only_the_node_they_are_on() {
     let root = tempfile::tempdir().unwrap();
-    let disk = match SmallDisk::mount(&root.path().join("n2"), SMALL) {
-        Ok(disk) => disk,
-        Err(error) => return println!("skipped: this user may not mount a small disk ({error})"),
-    };
+    let disk = SmallDisk::mount(&root.path().join("n2"), SMALL).expect("this test needs root to mount a tmpfs");
     let mut cluster = Cluster::start_in(root, 3).unwrap();
     let workload = cluster.work(Load::default()).unwrap();
     let mut steps = Steps::new();

@@ -34,7 +34,7 @@ impl Helm<'_> {
 
 #[test]
 fn helm_keeps_a_chart_that_brings_its_own_kind() {
-    let Some(program) = program() else { return println!("skipped: there is no helm") };
+    let program = program().expect("this test needs helm");
     let cluster = Cluster::start(1).unwrap();
     let kubectl = cluster.newest(0);
     let helm = Helm(&program, cluster.kubeconfig(&cluster.nodes[0]));

@@ -89,7 +89,7 @@ mod tests {
     fn it_runs_until_it_is_killed() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("pause");
-        let Some(program) = bytes() else { return };
+        let program = bytes().expect("there is a pause binary for this architecture");
         fs::write(&path, program).expect("writes");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("it may run");
         let mut running = Command::new(&path).stdout(Stdio::null()).spawn().expect("it starts");

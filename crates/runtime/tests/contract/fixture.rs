@@ -22,15 +22,12 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Starts one; `None`, with a word, where that is not possible.
-    pub(crate) async fn start() -> Option<Self> {
+    /// Starts containerd in a temporary directory.
+    pub(crate) async fn start() -> Self {
         let missing: Vec<&str> =
             ["containerd", "runc", "busybox"].into_iter().filter(|name| find(name).is_none()).collect();
-        let is_root = nix::unistd::geteuid().is_root();
-        if !is_root || !missing.is_empty() {
-            eprintln!("not run: root is {is_root}, missing are {missing:?}");
-            return None;
-        }
+        assert!(missing.is_empty(), "this test needs {missing:?}");
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root to run containerd");
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().display();
         let config = format!(
@@ -57,7 +54,7 @@ impl Host {
             }
         };
         tokio::time::timeout(START_TIMEOUT, up).await.expect("containerd listens");
-        Some(host)
+        host
     }
 
     pub(crate) fn folder(&self) -> &Path {

@@ -25,7 +25,7 @@ async fn the_twin_keeps_the_contract() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn containerd_keeps_the_contract() {
-    let Some(host) = fixture::Host::start().await else { return };
+    let host = fixture::Host::start().await;
     let first = host.connect().await;
     first.import(&image::write(host.folder())).await.expect("imports");
     // A second client has seen nothing of what the first does.

@@ -76,9 +76,8 @@ async fn the_twin_pulls_as_promised() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn containerd_pulls_as_promised() {
-    let Some(host) = Host::start().await else { return };
+    let host = Host::start().await;
     let (open, private) = tokio::join!(Registry::start(host.folder(), false), Registry::start(host.folder(), true));
-    let (Some(open), Some(private)) = (open, private) else { return };
     open.push("app", "1", &Packing::Gzip);
     private.push("app", "1", &Packing::Gzip);
     let at = Registries {
@@ -93,8 +92,8 @@ async fn containerd_pulls_as_promised() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_pulled_runs() {
-    let Some(host) = Host::start().await else { return };
-    let Some(registry) = Registry::start(host.folder(), false).await else { return };
+    let host = Host::start().await;
+    let registry = Registry::start(host.folder(), false).await;
     let at = registry.address();
     registry.push("team/gzip", "1", &Packing::Gzip);
     registry.push_index("team/gzip", "all", true);
@@ -136,8 +135,8 @@ async fn shown(client: &Arc<dyn ContainerRuntime>, folder: &std::path::Path, nam
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_stands_for_its_registry() {
-    let Some(host) = Host::start().await else { return };
-    let Some(mirror) = Registry::start(host.folder(), false).await else { return };
+    let host = Host::start().await;
+    let mirror = Registry::start(host.folder(), false).await;
     mirror.push("team/app", "1", &Packing::Gzip);
     let folder = host.folder().join("certs.d/far.test");
     std::fs::create_dir_all(&folder).expect("a folder");

@@ -42,7 +42,7 @@ fn with_log(host: &Host, spec: ContainerSpec) -> ContainerSpec {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_line_is_lost_while_the_caller_is_gone() {
-    let Some(host) = Host::start().await else { return };
+    let host = Host::start().await;
     let pod = pod(&host, "chatty").await;
     let spec = with_log(&host, pod.spec("chatty", &["/bin/sh", "-c", CHATTY]));
     let id = pod.run(&spec).await;
@@ -71,7 +71,7 @@ async fn no_line_is_lost_while_the_caller_is_gone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn containers_have_the_pods_namespaces_and_their_own_limits() {
-    let Some(host) = Host::start().await else { return };
+    let host = Host::start().await;
     let pod = pod(&host, "limits").await;
     let script = "hostname; id -u; id -g; id -G; echo $FROM_IMAGE $FROM_POD; ulimit -n; echo err >&2; ls -d /dev/shm/*";
     let mut spec = with_log(&host, pod.spec("limits", &["/bin/sh", "-c", script]));
@@ -122,7 +122,7 @@ pub(crate) async fn said(pod: &Pod, id: &ContainerId, script: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn containers_see_each_others_processes_where_they_share_them() {
-    let Some(host) = Host::start().await else { return };
+    let host = Host::start().await;
     let client = host.connect().await;
     client.import(&image::write(host.folder())).await.expect("imports");
     let runtime: Arc<dyn ContainerRuntime> = Arc::new(client);
@@ -175,7 +175,7 @@ async fn containers_see_each_others_processes_where_they_share_them() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_container_joins_the_processes_of_another() {
-    let Some(host) = Host::start().await else { return };
+    let host = Host::start().await;
     let pod = pod(&host, "beside").await;
     let target = pod.run(&pod.spec("target", &["/bin/sleep", "1111"])).await;
     let beside = |name: &str| ContainerSpec { beside: Some(target.clone()), ..pod.spec(name, &["/bin/sleep", "2222"]) };
@@ -192,7 +192,7 @@ async fn a_container_joins_the_processes_of_another() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_terminal_is_one() {
-    let Some(host) = Host::start().await else { return };
+    let host = Host::start().await;
     let pod = pod(&host, "terminal").await;
     let id = pod.run(&pod.spec("web", &["/bin/sleep", "60"])).await;
     let command = ["/bin/sh", "-c", "test -t 0 && test -t 1 && echo it is"].map(str::to_owned).to_vec();
@@ -217,7 +217,7 @@ async fn a_terminal_is_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_may_ask_for_another_program_in_place_of_runc() {
     use std::{fs, os::unix::fs::PermissionsExt};
-    let Some(host) = Host::start().await else { return };
+    let host = Host::start().await;
     let (program, ran) = (host.folder().join("other-runc"), host.folder().join("ran"));
     fs::write(&program, format!("#!/bin/sh\necho \"$@\" >> {}\nexec runc \"$@\"\n", ran.display())).expect("writes");
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("may run");

@@ -29,12 +29,9 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// Starts one with a folder of its own; `None` where there is no program for it.
-    pub(crate) async fn start(folder: &Path, private: bool) -> Option<Self> {
-        if find("docker-registry").is_none() {
-            eprintln!("not run: docker-registry is missing");
-            return None;
-        }
+    /// Starts a registry that stores its files under the given directory.
+    pub(crate) async fn start(folder: &Path, private: bool) -> Self {
+        assert!(find("docker-registry").is_some(), "this test needs docker-registry");
         let folder = folder.join(format!("registry-{private}"));
         fs::create_dir_all(&folder).expect("a folder");
         // Free now; taken by nobody else until the registry has it, or the test fails.
@@ -65,7 +62,7 @@ impl Registry {
             }
         };
         tokio::time::timeout(START_TIMEOUT, up).await.expect("it listens");
-        Some(registry)
+        registry
     }
 
     pub(crate) fn address(&self) -> &str {

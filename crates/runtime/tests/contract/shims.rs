@@ -48,7 +48,7 @@ async fn has_logged(path: &Path, words: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shim_gets_the_sandbox_that_it_knows() {
-    let Some(host) = Host::start().await else { return };
+    let host = Host::start().await;
     for shared_pid in [false, true] {
         let pod = pod(&host, shared_pid).await;
         let spec = logged(&host, &pod, "short", "echo out; echo err >&2; exit 3");

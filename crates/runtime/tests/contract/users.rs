@@ -27,7 +27,7 @@ const WITHIN: &str =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn root_of_a_pod_is_nobody_on_its_host() {
-    let Some(host) = Host::start().await else { return };
+    let host = Host::start().await;
     // The low-level runtime comes here as the pod's root.
     fs::set_permissions(host.folder(), Permissions::from_mode(0o711)).expect("changes");
     let client = host.connect().await;
