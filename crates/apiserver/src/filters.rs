@@ -1,3 +1,66 @@
-//! The filters that an HTTP request passes before it is handled.
+//! The filter chain. Every HTTP request passes it once before it is handled, except for the dashboard's static files.
+//!
+//! The order is authentication, impersonation, authorization and flow control. No filter reads the request body.
 
-pub mod authentication;
+mod authentication;
+mod authorization;
+mod flow_control;
+mod impersonation;
+
+use std::sync::Arc;
+
+use auth::{Attributes, user::ANONYMOUS};
+
+use self::flow_control::Seats;
+use crate::{
+    request::{
+        User,
+        head::{Head, Session},
+    },
+    router::Route,
+    state::ServerState,
+    status::ApiError,
+};
+
+/// A request that has passed all filters.
+pub(crate) struct Accepted {
+    /// The user after impersonation.
+    pub(crate) user: Arc<User>,
+    /// Must be held until the handler returns.
+    pub(crate) seats: Seats,
+}
+
+/// Why the chain rejected a request.
+pub(crate) enum Rejection {
+    /// Authentication, impersonation or authorization failed.
+    Denied(ApiError),
+    /// Flow control found no seat in time.
+    Throttled(ApiError),
+}
+
+/// Runs all filters. Updates `route` if the request is for a kind that was defined a moment ago.
+pub(crate) async fn run(
+    shared: &Arc<ServerState>,
+    session: &Session,
+    head: &mut Head,
+    route: &mut Route,
+) -> Result<Accepted, Rejection> {
+    let caller = authentication::user(shared, session, head).await.map_err(Rejection::Denied)?;
+    if route.may_be_stale(head) {
+        Box::pin(refresh_route(shared, &caller, head, route)).await;
+    }
+    let destination = &route.destination;
+    let user = impersonation::apply(shared, caller, head, destination).await.map_err(Rejection::Denied)?;
+    authorization::check(shared, &user, head, destination).await.map_err(Rejection::Denied)?;
+    let seats = flow_control::acquire(shared, &user, head, destination).await.map_err(Rejection::Throttled)?;
+    Ok(Accepted { user, seats })
+}
+
+/// What a request is about. For a kind that is unknown the newest definitions are looked at, if somebody asks who is known.
+async fn refresh_route(shared: &ServerState, caller: &Arc<User>, head: &mut Head, route: &mut Route) {
+    let asked = Attributes::path(caller, "get", &head.path);
+    let user = impersonation::impersonated(shared, Arc::clone(caller), head, &asked).await;
+    if user.is_ok_and(|user| user.name != ANONYMOUS) {
+        route.refresh(shared, head).await;
+    }
+}

@@ -26,6 +26,7 @@ pub mod object;
 pub mod request;
 mod resource_metrics;
 pub mod response;
+mod router;
 pub mod server;
 pub mod service_allocation;
 pub mod state;

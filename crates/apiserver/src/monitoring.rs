@@ -9,9 +9,9 @@ mod events;
 mod fan_out;
 mod logs;
 mod loki;
-mod permissions;
+pub(crate) mod permissions;
 mod prometheus;
-mod routes;
+pub(crate) mod routes;
 mod rules;
 mod samples;
 mod state_metrics;
@@ -19,7 +19,6 @@ mod times;
 
 use std::sync::Arc;
 
-use auth::Attributes;
 use http::{Method, Response, header};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 use promql::Budget;
@@ -27,16 +26,11 @@ use promql::Budget;
 use self::routes::Endpoint;
 use crate::{
     credentials::client_certificates::Lease,
-    filters::authentication,
-    handler::dismiss,
     http::{
         body::{self, ReplyBody},
         query::Query,
     },
-    request::{
-        User,
-        head::{Head, Session},
-    },
+    request::{User, head::Head},
     response::{compress, plain},
     state::{
         ServerState,
@@ -76,62 +70,30 @@ impl Asked<'_> {
     }
 }
 
-/// Whether a path is one of the monitoring routes.
-pub(crate) fn serves(segments: &[String]) -> bool {
-    routes::find(segments).is_some()
-}
-
 /// Handles a request for a path that [`serves`] accepts.
 pub(crate) async fn answer(
     shared: &Arc<ServerState>,
-    session: &Session,
+    user: Arc<User>,
     head: &Head,
     (body, upgrade): (Incoming, Option<OnUpgrade>),
     lease: Lease,
 ) -> Result<Response<ReplyBody>, ApiError> {
     let (endpoint, rest) = routes::find(&head.segments).ok_or_else(ApiError::no_such_path)?;
-    let user = match authorize(shared, session, head, endpoint).await {
-        Ok(user) => user,
-        Err(error) => {
-            dismiss(body);
-            return Err(error);
+    let tenant = shared.archive.limits.tenant(&user.name);
+    let query = parameters(shared, head, body).await?;
+    let asked = Asked { shared, user, tenant, query, lease };
+    let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
+    match endpoint {
+        Endpoint::Logs => logs::answer(asked).await,
+        Endpoint::Events => events::answer(asked).await,
+        Endpoint::StateMetrics => state_metrics::answer(asked).await.map(|response| compress::maybe(head, response)),
+        Endpoint::LokiTail => {
+            let socket = Socket::agree(shared, head, upgrade)?;
+            Ok(socket.send(loki::tail::messages(asked).await?))
         }
-    };
-    let (tenant, timeout) = (shared.archive.limits.tenant(&user.name), shared.config.request_timeout());
-    let serving = async move {
-        // In this order, so that the requests that wait behind their own tenant hold no seat of a priority level.
-        let _admitted = tenant.admit().await?;
-        let _seat = shared.flow.place(&Attributes::path(&user, "get", &head.path), true, timeout).await?;
-        let query = parameters(shared, head, body).await?;
-        let asked = Asked { shared, user, tenant, query, lease };
-        let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
-        match endpoint {
-            Endpoint::Logs => logs::answer(asked).await,
-            Endpoint::Events => events::answer(asked).await,
-            Endpoint::StateMetrics => {
-                state_metrics::answer(asked).await.map(|response| compress::maybe(head, response))
-            }
-            Endpoint::LokiTail => {
-                let socket = Socket::agree(shared, head, upgrade)?;
-                Ok(socket.send(loki::tail::messages(asked).await?))
-            }
-            Endpoint::Loki => loki::answer(asked, &rest).await,
-            Endpoint::Prometheus => prometheus::answer(asked, &rest).await,
-        }
-    };
-    tokio::time::timeout(timeout, serving).await.map_err(|_| ApiError::timeout())?
-}
-
-async fn authorize(
-    shared: &Arc<ServerState>,
-    session: &Session,
-    head: &Head,
-    endpoint: Endpoint,
-) -> Result<Arc<User>, ApiError> {
-    let nobody = User::default();
-    let user = authentication::user(shared, session, head, &Attributes::path(&nobody, "get", &head.path)).await?;
-    permissions::require_any(shared, &user, &endpoint.permissions()).await?;
-    Ok(user)
+        Endpoint::Loki => loki::answer(asked, &rest).await,
+        Endpoint::Prometheus => prometheus::answer(asked, &rest).await,
+    }
 }
 
 /// The request's parameters. Grafana posts long queries as a form.
@@ -152,21 +114,4 @@ async fn parameters(shared: &ServerState, head: &Head, body: Incoming) -> Result
         return Err(ApiError::bad_request(format!("the parameters are longer than {PARAMETER_BYTES_MAX} bytes")));
     }
     Ok(Query::from_pairs(pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()))
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::node_client::monitoring::Question;
-    use crate::node_client::monitoring::RecordsError;
-
-    #[test]
-    fn the_stored_sample_is_read_and_written() {
-        const SAMPLE: &str = r#"{"logs":{"namespaces":["d"],"selector":"app=web","matchers":[{"label":"pod","operator":"=~","value":"a.*"}],"filters":[{"operator":"!=","pattern":"x"}],"since":"2026-01-02T03:04:05Z","until":null,"limit":5,"newest":true,"follow":false,"onlySources":false}}"#;
-        let question: Question = serde_json::from_str(SAMPLE).expect("a question");
-        assert_eq!(serde_json::to_string(&question).expect("JSON"), SAMPLE);
-        let events = Question::Events(::logs::Question::default());
-        assert!(serde_json::to_string(&events).expect("JSON").starts_with(r#"{"events":{"namespaces":null"#));
-        let refused = serde_json::to_string(&RecordsError::Invalid("why".into())).expect("JSON");
-        assert_eq!(refused, r#"{"Invalid":"why"}"#);
-    }
 }

@@ -13,19 +13,15 @@ use api::{
     status::{GroupResource, Status},
 };
 use auth::attributes::RequestInfo;
-use http::{Response, header};
+use http::Response;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use store::{Freshness, Record};
 
 use crate::{
-    aggregation::proxy,
-    http::{accept, body::ReplyBody, query::Query},
+    http::{accept::Format, body::ReplyBody, query::Query},
     object,
-    request::{
-        head::{Head, Session},
-        selectors::Selection,
-    },
+    request::{head::Head, selectors::Selection},
     response::{compress, indent, plain, render},
     state::{ServerState, catalog::Offer, resource_metrics::Told},
     status::ApiError,
@@ -74,16 +70,12 @@ pub(crate) fn offer() -> Offer {
 /// Answers a request.
 pub(crate) async fn answer(
     shared: &Arc<ServerState>,
-    session: &Session,
     head: &Head,
+    info: &RequestInfo,
+    format: Option<Format>,
 ) -> Result<Response<ReplyBody>, ApiError> {
-    let query: Vec<(&str, &str)> = head.query.pairs().collect();
-    let info = RequestInfo::parse(head.method.as_str(), &head.path, &query);
-    let user = proxy::user(shared, session, head, &info).await?;
-    let format = accept::negotiate(head.text(header::ACCEPT), false, false);
     let encoding = format.ok_or_else(ApiError::not_acceptable)?.encoding;
-    let _place = shared.flow.place(&info.attributes(&user), true, shared.config.request_timeout()).await?;
-    let body = ReplyBody::Full(render::encode(encoding, &read(shared, &info, &head.query).await?));
+    let body = ReplyBody::Full(render::encode(encoding, &read(shared, info, &head.query).await?));
     Ok(compress::maybe(head, indent::maybe(head, plain(200, encoding.media_type(), body))))
 }
 

@@ -3,20 +3,15 @@
 
 use std::sync::Arc;
 
-use auth::{attributes::RequestInfo, user::ANONYMOUS};
+use auth::user::ANONYMOUS;
 use http::{HeaderMap, HeaderName, Response, StatusCode, Version, header};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 
 use crate::{
-    authorizer,
     credentials::client_certificates::Lease,
     egress::dial,
-    filters::authentication,
     http::body::ReplyBody,
-    request::{
-        User,
-        head::{Head, Session},
-    },
+    request::{User, head::Head},
     response::header_value,
     state::{ServerState, api_services::Remote},
     status::ApiError,
@@ -26,31 +21,15 @@ use crate::{
 /// Begins the names of headers that say who asks; nobody but this server may send them on.
 const REMOTE: &str = "x-remote-";
 
-/// Who asks, if he may.
-pub(crate) async fn user(
-    shared: &Arc<ServerState>,
-    session: &Session,
-    head: &Head,
-    info: &RequestInfo,
-) -> Result<Arc<User>, ApiError> {
-    let nobody = User::default();
-    let user = authentication::user(shared, session, head, &info.attributes(&nobody)).await?;
-    authorizer::request(shared, &info.attributes(&user)).await?;
-    Ok(user)
-}
-
 /// Asks the other server, and gives what it answers.
 pub(crate) async fn answer(
     shared: &Arc<ServerState>,
-    session: &Session,
+    user: &User,
     head: &Head,
     remote: &Remote,
     (body, upgrade): (Incoming, Option<OnUpgrade>),
     lease: Lease,
 ) -> Result<Response<ReplyBody>, ApiError> {
-    let query: Vec<(&str, &str)> = head.query.pairs().collect();
-    let info = RequestInfo::parse(head.method.as_str(), &head.path, &query);
-    let user = user(shared, session, head, &info).await?;
     let kept = Arc::clone(&shared.streams.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let asked = Asked::of(&head.headers, upgrade.is_some());
     let wants = asked.upgrade.is_some();
@@ -59,7 +38,7 @@ pub(crate) async fn answer(
     *request.version_mut() = Version::HTTP_11;
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
     *request.uri_mut() = path.parse().map_err(|_| ApiError::bad_request("the path cannot be asked for"))?;
-    *request.headers_mut() = told(asked.for_server(&remote.host()), &user);
+    *request.headers_mut() = told(asked.for_server(&remote.host()), user);
     let connection = remote.connect(shared).await.map_err(dial::unreachable)?;
     let mut response = proxy::send(shared, connection, request, kept).await?;
     let fields = std::mem::take(response.headers_mut());

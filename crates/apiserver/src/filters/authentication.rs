@@ -1,21 +1,18 @@
 //! Who is it? Client certificate, bearer token, or nobody; then whom it wants to act as.
 //! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/authentication/>.
 
+mod anonymous;
+mod client_certificate;
+mod service_account;
+
 use std::{borrow::Cow, sync::Arc};
 
-use auth::{
-    Attributes,
-    impersonate::{Impersonation, ImpersonationError},
-    token::VerifyError,
-};
+use auth::{certificate::Certificate, user::CertificateError};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use futures::future::BoxFuture;
 use http::{HeaderMap, header};
-use store::Freshness;
-use tracing::debug;
 
 use crate::{
-    authorizer,
-    credentials::tokens::TokenError,
     http::origin,
     request::{
         User,
@@ -23,40 +20,44 @@ use crate::{
     },
     state::ServerState,
     status::ApiError,
-    verbs::token_last_used,
 };
 
-/// Who makes this request, for what `asked` says (whoever that names).
+/// The authenticators, in the order in which they are tried. To add one, add a file beside them and an entry here.
+const AUTHENTICATORS: &[Authenticator] =
+    &[client_certificate::authenticate, service_account::authenticate, anonymous::authenticate];
+
+type Authenticator = for<'a> fn(&'a Arc<ServerState>, &'a Credentials<'a>) -> BoxFuture<'a, Outcome>;
+
+/// `Ok(None)` passes the request to the next authenticator. An error ends the chain.
+type Outcome = Result<Option<Arc<User>>, ApiError>;
+
+/// The credentials that a request presents.
+struct Credentials<'a> {
+    /// The connection's client certificate. `None` for a cross-site request, because browsers attach it on their own.
+    certificate: Option<&'a Result<Certificate, CertificateError>>,
+    /// The bearer token, from the `Authorization` header or a WebSocket subprotocol.
+    token: Option<&'a str>,
+    head: &'a Head,
+}
+
+/// Returns the user from the first authenticator that accepts the request.
 ///
 /// # Errors
-/// 401 for credentials that are no good, 403 for impersonation that is not allowed and for a cross-site request without a token.
-pub(crate) async fn user(
-    shared: &Arc<ServerState>,
-    session: &Session,
-    head: &Head,
-    asked: &Attributes<'_>,
-) -> Result<Arc<User>, ApiError> {
+/// 401 if no authenticator accepts it, and 403 for a cross-site request without a token.
+pub(super) async fn user(shared: &Arc<ServerState>, session: &Session, head: &Head) -> Result<Arc<User>, ApiError> {
+    let token = bearer(head)?;
     let is_cross_site = session.certificate.is_some() && origin::is_cross_site(&head.method, &head.uri, &head.headers);
-    let user = match (&session.certificate, bearer(head)?.as_deref()) {
-        (_, None) if is_cross_site => {
-            return Err(api::status::Status::failure(403, "Forbidden", origin::DENIED, None).into());
+    if is_cross_site && token.is_none() {
+        return Err(api::status::Status::failure(403, "Forbidden", origin::DENIED, None).into());
+    }
+    let certificate = session.certificate.as_ref().filter(|_| !is_cross_site);
+    let credentials = Credentials { certificate, token: token.as_deref(), head };
+    for authenticate in AUTHENTICATORS {
+        if let Some(user) = authenticate(shared, &credentials).await? {
+            return Ok(user);
         }
-        (Some(Ok(certificate)), _) if !is_cross_site && shared.trust.takes(certificate, clock::unix_seconds()) => {
-            Arc::clone(&certificate.user)
-        }
-        (_, Some(token)) => Arc::new(of_token(shared, token).await?),
-        (Some(Ok(certificate)), None) => {
-            debug!(user = certificate.user.name, "revoked or outdated client certificate refused");
-            return Err(ApiError::unauthorized());
-        }
-        (Some(Err(error)), None) => {
-            debug!(%error, "client certificate refused");
-            return Err(ApiError::unauthorized());
-        }
-        (None, None) if head.headers.contains_key(header::AUTHORIZATION) => return Err(ApiError::unauthorized()),
-        (None, None) => Arc::new(User::anonymous()),
-    };
-    impersonated(shared, user, head, asked).await
+    }
+    Err(ApiError::unauthorized())
 }
 
 /// A token, in whichever way the client shows it.
@@ -89,56 +90,6 @@ fn in_protocols(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
     let decoded = URL_SAFE_NO_PAD.decode(&token[TOKEN_PROTOCOL.len()..]).ok();
     let text = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).filter(|text| !text.is_empty());
     text.filter(|_| !others.is_empty()).map(Some).ok_or_else(ApiError::unauthorized)
-}
-
-/// What this node has is tried first; a token bound to something newer gets a second chance on the newest state.
-async fn of_token(shared: &Arc<ServerState>, token: &str) -> Result<User, ApiError> {
-    let now = clock::now();
-    let mut refused = None;
-    for freshness in [Freshness::Any, Freshness::Linearizable] {
-        let view = shared.storage.read(freshness).await?;
-        match shared.tokens.user(&view, token, &[], now) {
-            Ok((user, claims)) => {
-                token_last_used::note(shared, &view, &claims, now);
-                shared.trust.note(&user.name, !shared.tokens.is_of_today(token), now.as_second());
-                return Ok(user);
-            }
-            Err(error @ TokenError::Token(_)) => {
-                refused = Some(error);
-                break;
-            }
-            Err(error) => refused = Some(error),
-        }
-    }
-    if let Some(error) = refused.filter(|e| !matches!(e, TokenError::Token(VerifyError::Other))) {
-        debug!(%error, "bearer token refused");
-    }
-    Err(ApiError::unauthorized())
-}
-
-async fn impersonated(
-    shared: &ServerState,
-    user: Arc<User>,
-    head: &Head,
-    asked: &Attributes<'_>,
-) -> Result<Arc<User>, ApiError> {
-    let headers = head.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
-    let Some(other) = Impersonation::from_headers(headers).map_err(|e| refusal(&e))? else { return Ok(user) };
-    let asked = Attributes { user: &user, ..*asked };
-    let decided = authorizer::ask(shared, &user, |rules| rules.with(|_, all| other.decide(&asked, all))).await;
-    decided.map(Arc::new).map_err(|e| refusal(&e))
-}
-
-fn refusal(error: &ImpersonationError) -> ApiError {
-    match error {
-        ImpersonationError::NoUser(_) | ImpersonationError::TooMany(_) | ImpersonationError::Unreadable(_) => {
-            ApiError::bad_request(error.to_string())
-        }
-        ImpersonationError::Forbidden { group, resource, name, message } => {
-            let of = api::status::GroupResource::new(group, resource);
-            api::status::Status::forbidden(of, name, message).into()
-        }
-    }
 }
 
 #[cfg(test)]

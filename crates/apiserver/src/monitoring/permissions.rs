@@ -17,7 +17,7 @@ use super::Asked;
 use crate::{authorizer, object, request::User, state::ServerState, status::ApiError};
 
 /// A permission: verb, API group, resource and subresource.
-pub(super) type Right = [&'static str; 4];
+pub(crate) type Right = [&'static str; 4];
 
 /// What `kubectl logs` needs.
 pub(super) const LOGS: Right = ["get", "", "pods", "log"];
@@ -65,7 +65,7 @@ impl Readable {
 ///
 /// # Errors
 /// 403 that names the first permission.
-pub(super) async fn require_any(shared: &ServerState, user: &User, rights: &[Right]) -> Result<(), ApiError> {
+pub(crate) async fn require_any(shared: &ServerState, user: &User, rights: &[Right]) -> Result<(), ApiError> {
     if rights.iter().any(|right| is_cluster_wide(shared, user, *right)) {
         return Ok(());
     }

@@ -6,7 +6,7 @@ use super::permissions::{EVENTS, LOGS, NODE_METRICS, POD_METRICS, Right};
 
 /// What serves a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Endpoint {
+pub(crate) enum Endpoint {
     Logs,
     Events,
     StateMetrics,
@@ -27,7 +27,7 @@ const ROUTES: &[(&str, Endpoint)] = &[
 
 impl Endpoint {
     /// A caller needs at least one of these, cluster-wide or in some namespace.
-    pub(super) fn permissions(self) -> Vec<Right> {
+    pub(crate) fn permissions(self) -> Vec<Right> {
         match self {
             Self::Logs | Self::LokiTail => vec![LOGS],
             Self::Events => vec![EVENTS],
@@ -44,7 +44,7 @@ pub fn paths() -> impl Iterator<Item = &'static str> {
 }
 
 /// The endpoint for a path, and the segments below its prefix.
-pub(super) fn find(segments: &[String]) -> Option<(Endpoint, &[String])> {
+pub(crate) fn find(segments: &[String]) -> Option<(Endpoint, &[String])> {
     ROUTES.iter().find_map(|(path, endpoint)| {
         let wanted: Vec<&str> = path.trim_matches('/').split('/').collect();
         let (start, rest) = segments.split_at_checked(wanted.len())?;

@@ -57,3 +57,19 @@ pub trait Records: Send + Sync + 'static {
         question: &Question,
     ) -> Result<BoxStream<'static, Result<Bytes, RecordsError>>, RecordsError>;
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_sample_is_read_and_written() {
+        const SAMPLE: &str = r#"{"logs":{"namespaces":["d"],"selector":"app=web","matchers":[{"label":"pod","operator":"=~","value":"a.*"}],"filters":[{"operator":"!=","pattern":"x"}],"since":"2026-01-02T03:04:05Z","until":null,"limit":5,"newest":true,"follow":false,"onlySources":false}}"#;
+        let question: Question = serde_json::from_str(SAMPLE).expect("a question");
+        assert_eq!(serde_json::to_string(&question).expect("JSON"), SAMPLE);
+        let events = Question::Events(::logs::Question::default());
+        assert!(serde_json::to_string(&events).expect("JSON").starts_with(r#"{"events":{"namespaces":null"#));
+        let refused = serde_json::to_string(&RecordsError::Invalid("why".into())).expect("JSON");
+        assert_eq!(refused, r#"{"Invalid":"why"}"#);
+    }
+}

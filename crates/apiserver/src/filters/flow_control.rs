@@ -1,0 +1,58 @@
+//! API Priority and Fairness: waits until the request may run.
+
+use auth::Attributes;
+use tokio::time::{Instant, timeout_at};
+
+use crate::{
+    flow_control::Place,
+    request::{User, attributes, head::Head, route::Verb},
+    router::Destination,
+    state::{ServerState, query_limits::Permit},
+    status::ApiError,
+    streams,
+};
+
+/// The capacity that a running request occupies. Dropping this value releases it.
+pub(crate) struct Seats {
+    _priority_level: Option<Place>,
+    _tenant: Option<Permit>,
+    /// When the request started to wait.
+    pub(crate) queued_at: Instant,
+}
+
+/// Waits for a seat. Watches, streams and requests for aggregated APIs need none, because they are long-running.
+pub(super) async fn acquire(
+    shared: &ServerState,
+    user: &User,
+    head: &Head,
+    destination: &Destination,
+) -> Result<Seats, ApiError> {
+    let (queued_at, timeout) = (Instant::now(), shared.config.request_timeout());
+    let path = Attributes::path(user, "get", &head.path);
+    let (tenant, seat) = match destination {
+        // The handler answers these with 405 or 406 and does no work.
+        Destination::Resource { verb: None, .. }
+        | Destination::Resource { format: None, .. }
+        | Destination::ResourceMetrics { format: None, .. } => (None, None),
+        Destination::Resource { target, .. } if streams::is_stream(target) => (None, None),
+        Destination::Resource { verb: Some(Verb::Watch), .. } | Destination::Aggregated { .. } => (None, None),
+        Destination::Resource { target, verb: Some(verb), .. } => {
+            let asked = attributes::attributes(user, Some(*verb), target, &head.query);
+            (None, Some(shared.flow.place(&asked, verb.reads(), timeout).await?))
+        }
+        Destination::ResourceMetrics { info, .. } => {
+            (None, Some(shared.flow.place(&info.attributes(user), true, timeout).await?))
+        }
+        Destination::NonResource => (None, Some(shared.flow.place(&path, true, timeout).await?)),
+        Destination::Monitoring(_) => {
+            let tenant = shared.archive.limits.tenant(&user.name);
+            let both = async {
+                // In this order, so that the requests that wait behind their own tenant hold no seat of a priority level.
+                let admitted = tenant.admit().await?;
+                Ok::<_, ApiError>((Some(admitted), Some(shared.flow.place(&path, true, timeout).await?)))
+            };
+            Box::pin(timeout_at(queued_at + timeout, both)).await.map_err(|_| ApiError::timeout())??
+        }
+    };
+    Ok(Seats { _priority_level: seat, _tenant: tenant, queued_at })
+}

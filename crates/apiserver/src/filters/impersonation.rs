@@ -1,0 +1,61 @@
+//! Applies the `Impersonate-*` headers if the authenticated user is allowed to.
+
+use std::sync::Arc;
+
+use auth::{
+    Attributes,
+    impersonate::{Impersonation, ImpersonationError},
+};
+
+use crate::{
+    authorizer,
+    request::{User, attributes, head::Head},
+    router::Destination,
+    state::ServerState,
+    status::ApiError,
+};
+
+/// Returns the user that the request acts as: `caller`, unless the request impersonates another user.
+pub(super) async fn apply(
+    shared: &ServerState,
+    caller: Arc<User>,
+    head: &Head,
+    destination: &Destination,
+) -> Result<Arc<User>, ApiError> {
+    // Constrained impersonation depends on the action. `impersonated` fills in the user.
+    let (placeholder, method) = (User::default(), head.method.as_str().to_ascii_lowercase());
+    let action = match destination {
+        Destination::Resource { target, verb, .. } => attributes::attributes(&placeholder, *verb, target, &head.query),
+        Destination::Aggregated { info, .. } | Destination::ResourceMetrics { info, .. } => {
+            info.attributes(&placeholder)
+        }
+        Destination::Monitoring(_) => Attributes::path(&placeholder, "get", &head.path),
+        Destination::NonResource => Attributes::path(&placeholder, &method, &head.path),
+    };
+    impersonated(shared, caller, head, &action).await
+}
+
+pub(super) async fn impersonated(
+    shared: &ServerState,
+    user: Arc<User>,
+    head: &Head,
+    asked: &Attributes<'_>,
+) -> Result<Arc<User>, ApiError> {
+    let headers = head.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
+    let Some(other) = Impersonation::from_headers(headers).map_err(|e| refusal(&e))? else { return Ok(user) };
+    let asked = Attributes { user: &user, ..*asked };
+    let decided = authorizer::ask(shared, &user, |rules| rules.with(|_, all| other.decide(&asked, all))).await;
+    decided.map(Arc::new).map_err(|e| refusal(&e))
+}
+
+fn refusal(error: &ImpersonationError) -> ApiError {
+    match error {
+        ImpersonationError::NoUser(_) | ImpersonationError::TooMany(_) | ImpersonationError::Unreadable(_) => {
+            ApiError::bad_request(error.to_string())
+        }
+        ImpersonationError::Forbidden { group, resource, name, message } => {
+            let of = api::status::GroupResource::new(group, resource);
+            api::status::Status::forbidden(of, name, message).into()
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Decides which handler serves an HTTP request.
+
+use std::sync::Arc;
+
+use auth::attributes::RequestInfo;
+use http::header;
+
+use crate::{
+    http::accept::{self, Format},
+    monitoring::routes::{self, Endpoint},
+    request::{
+        head::Head,
+        route::{self, Target, Verb},
+    },
+    resource_metrics,
+    state::{ServerState, api_services::Remote, catalog},
+};
+
+/// The handler of a request, with what the filters need to know about it.
+pub(crate) enum Destination {
+    /// An object or collection of a kind that this server serves.
+    Resource {
+        target: Target,
+        /// `None` if the HTTP method has no meaning for the target.
+        verb: Option<Verb>,
+        /// `None` if the client accepts no format that the server can produce.
+        format: Option<Format>,
+    },
+    /// An API group that another server implements.
+    Aggregated { remote: Arc<Remote>, info: RequestInfo },
+    /// The built-in `metrics.k8s.io`.
+    ResourceMetrics { info: RequestInfo, format: Option<Format> },
+    /// A log, event or metric query below `/mesh`.
+    Monitoring(Endpoint),
+    /// Discovery, OpenAPI, health checks, and every unknown path.
+    NonResource,
+}
+
+/// A routed request.
+pub(crate) struct Route {
+    pub(crate) destination: Destination,
+    /// Whether the path had the deprecated `watch` segment.
+    legacy_watch: bool,
+}
+
+impl Route {
+    /// Routes by this node's catalog. Rewrites the deprecated form of a watch path in `head` to the current form.
+    pub(crate) fn of(shared: &ServerState, head: &mut Head) -> Self {
+        if let Some(remote) = shared.aggregation.of(&head.segments) {
+            return Self { destination: Destination::Aggregated { remote, info: info(head) }, legacy_watch: false };
+        }
+        let legacy_watch = route::follows(&mut head.segments);
+        let destination = if resource_metrics::is_here(&head.segments) {
+            let format = accept::negotiate(head.text(header::ACCEPT), false, false);
+            Destination::ResourceMetrics { info: info(head), format }
+        } else if let Some(target) = catalog::target(shared, &head.segments) {
+            resource(head, target, legacy_watch)
+        } else if let Some((endpoint, _)) = routes::find(&head.segments) {
+            Destination::Monitoring(endpoint)
+        } else {
+            Destination::NonResource
+        };
+        Self { destination, legacy_watch }
+    }
+
+    /// Whether the path could belong to a CustomResourceDefinition that this node has not loaded yet.
+    pub(crate) fn may_be_stale(&self, head: &Head) -> bool {
+        matches!(self.destination, Destination::NonResource) && catalog::may_be_new(&head.segments)
+    }
+
+    /// Routes again by the newest definitions. This costs a linearizable read.
+    pub(crate) async fn refresh(&mut self, shared: &ServerState, head: &mut Head) {
+        if let Some(target) = catalog::newest_target(shared, &head.segments).await {
+            self.destination = resource(head, target, self.legacy_watch);
+        }
+    }
+}
+
+fn resource(head: &mut Head, target: Target, legacy_watch: bool) -> Destination {
+    let target = if legacy_watch { target.followed(&mut head.query) } else { target };
+    let verb = target.verb(&head.method, &head.query);
+    let format = accept::negotiate(head.text(header::ACCEPT), target.has_tables(), target.kind.hooks.custom.is_none());
+    Destination::Resource { target, verb, format }
+}
+
+fn info(head: &Head) -> RequestInfo {
+    let query: Vec<(&str, &str)> = head.query.pairs().collect();
+    RequestInfo::parse(head.method.as_str(), &head.path, &query)
+}
