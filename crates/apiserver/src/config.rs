@@ -8,7 +8,7 @@ use crate::service_allocation::Pools;
 
 /// Settings of one API server. [`Config::default`] serves a cluster; [`Config::check`] names what is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Config {
     /// Open client connections; more wait in the kernel's backlog.
     pub max_connections: usize,
@@ -17,18 +17,25 @@ pub struct Config {
     /// Writing requests that may run at once; one more waits its turn, or gets 429.
     pub max_writes_in_flight: usize,
     /// How long a client may take to finish the TLS handshake, in seconds.
+    #[serde(rename = "handshakeTimeout", with = "clock::duration::seconds")]
     pub handshake_timeout_seconds: u64,
     /// How long a client may take to send a request's head, in seconds.
+    #[serde(rename = "headerTimeout", with = "clock::duration::seconds")]
     pub header_timeout_seconds: u64,
     /// How long a client may take to send a request's body, in seconds.
+    #[serde(rename = "bodyTimeout", with = "clock::duration::seconds")]
     pub body_timeout_seconds: u64,
     /// How long a request other than a watch may take, in seconds: then 504.
+    #[serde(rename = "requestTimeout", with = "clock::duration::seconds")]
     pub request_timeout_seconds: u64,
     /// A watch that names no time-out ends after this to twice this, in seconds.
+    #[serde(rename = "watchTimeout", with = "clock::duration::seconds")]
     pub watch_timeout_seconds: u64,
     /// Time between bookmarks of a quiet watch, in seconds.
+    #[serde(rename = "bookmarkInterval", with = "clock::duration::seconds")]
     pub bookmark_period_seconds: u64,
     /// How long requests may finish after the stop signal, in seconds.
+    #[serde(rename = "drainTimeout", with = "clock::duration::seconds")]
     pub drain_timeout_seconds: u64,
     /// Bound of the cache of encodings, in bytes.
     pub encoding_cache_bytes: usize,
@@ -37,6 +44,7 @@ pub struct Config {
     /// Audiences this server accepts in tokens. Empty means the issuer.
     pub api_audiences: Vec<String>,
     /// Longest lifetime a TokenRequest is given, in seconds.
+    #[serde(rename = "maxTokenExpiration", with = "clock::duration::seconds")]
     pub max_token_seconds: u64,
     /// Ranges that Services' addresses are taken from, in CIDR notation, the primary family first. A node sets the
     /// cluster's own.
@@ -44,10 +52,13 @@ pub struct Config {
     /// Ports of every node that Services can be given, the first and the last with a dash between.
     pub service_node_ports: String,
     /// How long an event lives after its last write, in seconds; 0 is for ever. The leader's setting counts.
+    #[serde(rename = "eventTtl", with = "clock::duration::seconds")]
     pub event_ttl_seconds: u64,
     /// How long a new pod tolerates an unreachable node by default, in seconds. Set it to the same value on all nodes.
+    #[serde(rename = "unreachableToleration", with = "clock::duration::seconds")]
     pub unreachable_toleration_seconds: u32,
     /// The same for a pod that a ReplicaSet can replace on another node.
+    #[serde(rename = "replaceableToleration", with = "clock::duration::seconds")]
     pub replaceable_toleration_seconds: u32,
     /// What pods may be where a namespace's labels do not say, and who may do everything. The same on all nodes.
     pub pod_security: PodSecurity,
@@ -106,38 +117,38 @@ impl Config {
     /// The first that cannot work.
     pub fn check(&self) -> Result<(), ConfigError> {
         let counts = [
-            ("max_connections", self.max_connections),
-            ("max_reads_in_flight", self.max_reads_in_flight),
-            ("max_writes_in_flight", self.max_writes_in_flight),
+            ("maxConnections", self.max_connections),
+            ("maxReadsInFlight", self.max_reads_in_flight),
+            ("maxWritesInFlight", self.max_writes_in_flight),
         ];
         if let Some((field, _)) = counts.into_iter().find(|(_, n)| *n == 0) {
             return Err(ConfigError { field, value: "0".into(), remedy: "give at least 1" });
         }
         let seconds = [
-            ("handshake_timeout_seconds", self.handshake_timeout_seconds),
-            ("header_timeout_seconds", self.header_timeout_seconds),
-            ("body_timeout_seconds", self.body_timeout_seconds),
-            ("request_timeout_seconds", self.request_timeout_seconds),
-            ("watch_timeout_seconds", self.watch_timeout_seconds),
-            ("bookmark_period_seconds", self.bookmark_period_seconds),
+            ("handshakeTimeout", self.handshake_timeout_seconds),
+            ("headerTimeout", self.header_timeout_seconds),
+            ("bodyTimeout", self.body_timeout_seconds),
+            ("requestTimeout", self.request_timeout_seconds),
+            ("watchTimeout", self.watch_timeout_seconds),
+            ("bookmarkInterval", self.bookmark_period_seconds),
         ];
         if let Some((field, value)) = seconds.into_iter().find(|(_, s)| !(1..=86_400).contains(s)) {
-            return Err(ConfigError { field, value: value.to_string(), remedy: "give 1 to 86400 seconds" });
+            return Err(ConfigError { field, value: format!("{value}s"), remedy: "give 1 to 86400 seconds" });
         }
         if let Err(error) = Pools::new(&self.service_ranges, &self.service_node_ports) {
-            return Err(ConfigError { field: "service_ranges", value: error.value, remedy: error.why });
+            return Err(ConfigError { field: "serviceRanges", value: error.value, remedy: error.why });
         }
         if let Some((value, remedy)) = self.pod_security.wrong() {
-            return Err(ConfigError { field: "pod_security.exemptions", value, remedy });
+            return Err(ConfigError { field: "podSecurity.exemptions", value, remedy });
         }
         if !self.service_account_issuer.starts_with("https://") {
             let value = self.service_account_issuer.clone();
-            return Err(ConfigError { field: "service_account_issuer", value, remedy: "give an https:// URL" });
+            return Err(ConfigError { field: "serviceAccountIssuer", value, remedy: "give an https:// URL" });
         }
         let uri = &self.service_account_jwks_uri;
         if !uri.is_empty() && !uri.starts_with("https://") {
             let remedy = "give an https:// URL, or nothing";
-            return Err(ConfigError { field: "service_account_jwks_uri", value: uri.clone(), remedy });
+            return Err(ConfigError { field: "serviceAccountJwksUri", value: uri.clone(), remedy });
         }
         Ok(())
     }
@@ -207,10 +218,10 @@ mod tests {
     #[test]
     fn names_the_setting_that_cannot_work() {
         check(|_| {}, None);
-        check(|c| c.max_connections = 0, Some("max_connections"));
-        check(|c| c.watch_timeout_seconds = 0, Some("watch_timeout_seconds"));
-        check(|c| c.pod_security.exemptions.usernames.push(String::new()), Some("pod_security.exemptions"));
-        check(|c| c.service_account_issuer = "http://x".into(), Some("service_account_issuer"));
-        check(|c| c.service_account_jwks_uri = "example.com/keys".into(), Some("service_account_jwks_uri"));
+        check(|c| c.max_connections = 0, Some("maxConnections"));
+        check(|c| c.watch_timeout_seconds = 0, Some("watchTimeout"));
+        check(|c| c.pod_security.exemptions.usernames.push(String::new()), Some("podSecurity.exemptions"));
+        check(|c| c.service_account_issuer = "http://x".into(), Some("serviceAccountIssuer"));
+        check(|c| c.service_account_jwks_uri = "example.com/keys".into(), Some("serviceAccountJwksUri"));
     }
 }

@@ -1,19 +1,225 @@
-//! The built-in admission plugins.
+//! The built-in admission plugins, under their upstream names. To add one, add a file here and an entry to `PLUGINS`.
+//!
+//! Some admission steps need more than these hooks offer, so the verbs call them directly:
+//!
+//! - NamespaceLifecycle checks the namespace of a new object before any other plugin runs.
+//! - ServiceAccount waits for the `default` account of a new namespace.
+//! - NodeRestriction checks TokenRequests and PodTopologyLabels labels Bindings. Neither object is stored.
+//! - ResourceQuota runs after the table and adds its charge to the transaction of the write.
+//! - Admission policies and webhooks run last, because they are asynchronous.
 
 pub(crate) mod certificates;
-pub(crate) mod default_ingress_class;
+mod default_ingress_class;
 mod default_toleration_seconds;
-pub(crate) mod dra_admin_access;
-pub(crate) mod limit_ranger;
+mod dra_admin_access;
+mod limit_ranger;
 pub mod namespace_lifecycle;
 pub(crate) mod node_restriction;
-pub(crate) mod pod;
+mod pod;
 pub mod pod_security;
 pub(crate) mod pod_topology_labels;
-pub(crate) mod priority;
-pub(crate) mod rbac_escalation;
+mod priority;
+mod rbac_escalation;
 pub mod resource_quota;
 mod runtime_class;
 pub mod service_account;
-pub(crate) mod storage;
-pub(crate) mod taint_nodes_by_condition;
+mod storage;
+mod taint_nodes_by_condition;
+
+use api::kinds::{
+    Kind,
+    certificate_signing_request::{APPROVAL, CERTIFICATE_SIGNING_REQUEST},
+    ingress::INGRESS,
+    namespace::NAMESPACE,
+    node::NODE,
+    persistent_volume::PERSISTENT_VOLUME,
+    persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
+    pod::POD,
+    priority_class::PRIORITY_CLASS,
+    volume_attributes_class::VOLUME_ATTRIBUTES_CLASS,
+};
+use serde_json::Value;
+use store::{Guard, View};
+
+use self::{
+    Hook::{Create, Delete, Mutate, Update},
+    Scope::{All, Main, Only, Subresource},
+};
+use crate::{config::Config, request::Request, state::ServerState, status::ApiError};
+
+/// An admission plugin.
+pub(super) struct Plugin {
+    pub(super) name: &'static str,
+    pub(super) hooks: &'static [Hook],
+}
+
+/// A function of a plugin, and when it runs.
+pub(super) enum Hook {
+    /// Changes a new object after defaulting and before validation.
+    Mutate(&'static Kind, fn(&Config, &View, &mut Value) -> Verdict),
+    /// Validates a new object.
+    Create(Scope, fn(&Context<'_>, &Value) -> Verdict),
+    /// Validates an update. The arguments are the old and the new object.
+    Update(Scope, fn(&Context<'_>, &Value, &Value) -> Verdict),
+    /// Validates the deletion of an object.
+    Delete(Scope, fn(&Context<'_>, &Value) -> Verdict),
+}
+
+/// The requests that a validating hook applies to.
+pub(super) enum Scope {
+    All,
+    /// One kind, including its subresources.
+    Only(&'static Kind),
+    /// One kind, without its subresources.
+    Main(&'static Kind),
+    Subresource(&'static Kind, &'static str),
+}
+
+impl Scope {
+    pub(super) fn contains(&self, request: &Request) -> bool {
+        let target = &request.target;
+        match *self {
+            All => true,
+            Only(kind) => std::ptr::eq(kind, target.kind),
+            Main(kind) => std::ptr::eq(kind, target.kind) && target.sub.is_none(),
+            Subresource(kind, name) => {
+                std::ptr::eq(kind, target.kind) && target.sub.is_some_and(|sub| sub.name == name)
+            }
+        }
+    }
+}
+
+/// The inputs of a validating hook.
+pub(super) struct Context<'a> {
+    pub(super) shared: &'a ServerState,
+    pub(super) view: &'a View,
+    pub(super) request: &'a Request,
+}
+
+/// On success, a precondition for each object that the decision depends on. The write is retried if one has changed.
+pub(super) type Verdict = Result<Vec<Guard>, ApiError>;
+
+fn unguarded(result: Result<(), ApiError>) -> Verdict {
+    result.map(|()| Vec::new())
+}
+
+/// All plugins, in the order in which they run. The mutating hooks of all plugins run before any validating hook.
+pub(super) static PLUGINS: &[Plugin] = &[
+    Plugin {
+        name: "NamespaceLifecycle",
+        hooks: &[Delete(Only(&NAMESPACE), |_, old| unguarded(namespace_lifecycle::check_delete(old)))],
+    },
+    // Upstream does this in the storage of the RBAC kinds, so it has no plugin name.
+    Plugin {
+        name: "RBACEscalation",
+        hooks: &[
+            Create(All, |cx, new| unguarded(rbac_escalation::escalation(cx.shared, cx.request, new, None))),
+            Update(All, |cx, old, new| unguarded(rbac_escalation::escalation(cx.shared, cx.request, new, Some(old)))),
+        ],
+    },
+    Plugin {
+        name: "CertificateSubjectRestriction",
+        hooks: &[Create(Only(&CERTIFICATE_SIGNING_REQUEST), |cx, new| {
+            unguarded(certificates::create(cx.request, new))
+        })],
+    },
+    Plugin {
+        name: "CertificateApproval",
+        hooks: &[Update(Subresource(&CERTIFICATE_SIGNING_REQUEST, APPROVAL), check_signer)],
+    },
+    Plugin {
+        name: "CertificateSigning",
+        hooks: &[Update(Subresource(&CERTIFICATE_SIGNING_REQUEST, "status"), check_signer)],
+    },
+    // Named after the feature gate. Upstream does this in the storage of ResourceClaims.
+    Plugin {
+        name: "DRAAdminAccess",
+        hooks: &[Create(All, |cx, new| {
+            unguarded(dra_admin_access::admin_access(cx.view, cx.request.target.kind, new))
+        })],
+    },
+    Plugin {
+        name: "NodeRestriction",
+        hooks: &[
+            Create(All, |cx, new| node_restriction::restricted(cx.shared, cx.request, Some(new), None)),
+            Update(All, |cx, old, new| node_restriction::restricted(cx.shared, cx.request, Some(new), Some(old))),
+            Delete(All, |cx, old| node_restriction::restricted(cx.shared, cx.request, None, Some(old))),
+        ],
+    },
+    Plugin {
+        name: "TaintNodesByCondition",
+        hooks: &[Mutate(&NODE, |_, view, node| taint_nodes_by_condition::complete(view, node))],
+    },
+    Plugin {
+        name: "DefaultTolerationSeconds",
+        hooks: &[Mutate(&POD, |config, view, pod| {
+            default_toleration_seconds::fill(config, view, pod);
+            Ok(Vec::new())
+        })],
+    },
+    Plugin {
+        name: "ServiceAccount",
+        hooks: &[
+            Mutate(&POD, |_, view, pod| service_account::service_account(view, pod)),
+            Update(Subresource(&POD, "ephemeralcontainers"), |cx, _, new| {
+                unguarded(service_account::extend(cx.view, new))
+            }),
+        ],
+    },
+    Plugin {
+        name: "Priority",
+        hooks: &[
+            Mutate(&POD, |_, view, pod| priority::priority(view, pod)),
+            Create(Only(&PRIORITY_CLASS), |cx, new| unguarded(priority::only_default(cx.view, new))),
+            Update(Only(&PRIORITY_CLASS), |cx, _, new| unguarded(priority::only_default(cx.view, new))),
+        ],
+    },
+    Plugin {
+        name: "LimitRanger",
+        hooks: &[
+            Mutate(&POD, |_, view, pod| limit_ranger::limit_ranges(view, pod)),
+            Update(Subresource(&POD, "resize"), |cx, _, new| limit_ranger::resize(cx.view, new)),
+            Create(Only(&PERSISTENT_VOLUME_CLAIM), |cx, new| storage::keep_to_ranges(cx.view, new)),
+        ],
+    },
+    Plugin {
+        name: "PodTopologyLabels",
+        hooks: &[Mutate(&POD, |_, view, pod| {
+            pod_topology_labels::place(view, pod);
+            Ok(Vec::new())
+        })],
+    },
+    Plugin { name: "RuntimeClass", hooks: &[Mutate(&POD, |_, view, pod| runtime_class::runtime_class(view, pod))] },
+    Plugin {
+        name: "PodSecurity",
+        hooks: &[
+            Create(All, |cx, new| unguarded(pod_security::check(cx.shared, cx.view, cx.request, new, None))),
+            Update(All, |cx, old, new| unguarded(pod_security::check(cx.shared, cx.view, cx.request, new, Some(old)))),
+        ],
+    },
+    Plugin {
+        name: "DefaultIngressClass",
+        hooks: &[Mutate(&INGRESS, |_, view, ingress| default_ingress_class::complete(view, ingress))],
+    },
+    Plugin {
+        name: "StorageObjectInUseProtection",
+        hooks: &[
+            Mutate(&PERSISTENT_VOLUME_CLAIM, |_, _, claim| storage::protect_claim(claim)),
+            Mutate(&PERSISTENT_VOLUME, |_, view, volume| storage::complete_volume(view, volume)),
+            Mutate(&VOLUME_ATTRIBUTES_CLASS, |_, view, class| storage::complete_attributes(view, class)),
+        ],
+    },
+    Plugin {
+        name: "DefaultStorageClass",
+        hooks: &[Mutate(&PERSISTENT_VOLUME_CLAIM, |_, view, claim| storage::complete_claim(view, claim))],
+    },
+    // `grow` also checks the new size against LimitRanges.
+    Plugin {
+        name: "PersistentVolumeClaimResize",
+        hooks: &[Update(Main(&PERSISTENT_VOLUME_CLAIM), |cx, old, new| storage::grow(cx.view, old, new))],
+    },
+];
+
+fn check_signer(cx: &Context<'_>, old: &Value, new: &Value) -> Verdict {
+    unguarded(certificates::update(cx.shared, cx.request, old, new))
+}

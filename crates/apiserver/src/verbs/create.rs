@@ -70,7 +70,7 @@ async fn create_named(
 ) -> Result<Reply, ApiError> {
     let kind = request.target.kind;
     // What no other object has a say in is finished once, whatever happens meanwhile.
-    let early = admission::completion(kind).is_none() && kind.hooks.custom.is_none_or(|custom| !custom.converts);
+    let early = !admission::mutates(kind) && kind.hooks.custom.is_none_or(|custom| !custom.converts);
     let early = early.then(|| finish(request, options, object.clone(), managed_fields::created)).transpose()?;
     let contended = || ApiError::contended(kind, meta::name(&object));
     let settle = |view: &View, changed: Option<&Value>| match (&early, changed) {
@@ -102,13 +102,13 @@ pub(super) fn complete_and_decide(
     let kind = request.target.kind;
     // A webhook may have changed the object since `prepare`.
     decode::check_lists(kind, &object, None)?;
-    if let Some(complete) = admission::completion(kind) {
+    if admission::mutates(kind) {
         // That there is no such namespace is told before anything else.
         namespace_lifecycle::namespace_open(view, kind, meta::namespace(&object), meta::name(&object))?;
         kind.default(&mut object);
         // Nobody owns what the cluster adds, so that nobody takes it away by not saying it again.
         own(request, options, &mut object)?;
-        let guards = complete(&shared.config, view, &mut object)?;
+        let guards = admission::mutate(&shared.config, view, kind, &mut object)?;
         let object = finish(request, options, object, |_, _, _| Ok(()))?;
         return decide(shared, view, request, &object, guards);
     }

@@ -20,7 +20,7 @@ use crate::{object, status::ApiError};
 ///
 /// # Errors
 /// None: without a class an Ingress is nobody's.
-pub(crate) fn complete(view: &View, ingress: &mut Value) -> Result<Vec<Guard>, ApiError> {
+pub(super) fn complete(view: &View, ingress: &mut Value) -> Result<Vec<Guard>, ApiError> {
     let named = ingress.pointer("/spec/ingressClassName").is_some_and(Value::is_string);
     if named || meta::annotation(ingress, CLASS_ANNOTATION).is_some() {
         return Ok(Vec::new());

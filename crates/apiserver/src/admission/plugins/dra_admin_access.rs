@@ -23,7 +23,7 @@ const LABEL: &str = "resource.kubernetes.io/admin-access";
 ///
 /// # Errors
 /// 422 where not.
-pub(crate) fn admin_access(view: &View, kind: &Kind, object: &Value) -> Result<(), ApiError> {
+pub(super) fn admin_access(view: &View, kind: &Kind, object: &Value) -> Result<(), ApiError> {
     let requests = match kind {
         kind if std::ptr::eq(kind, &RESOURCE_CLAIM) => "/spec/devices/requests",
         kind if std::ptr::eq(kind, &RESOURCE_CLAIM_TEMPLATE) => "/spec/spec/devices/requests",

@@ -18,7 +18,7 @@ pub(super) fn limit_ranges(view: &View, pod: &mut Value) -> Guards {
 ///
 /// # Errors
 /// 403 if it does not.
-pub(crate) fn resize(view: &View, pod: &Value) -> Guards {
+pub(super) fn resize(view: &View, pod: &Value) -> Guards {
     let (ranges, guards) = ranges_of(view, pod);
     check_ranges(&ranges, pod).map(|()| guards)
 }

@@ -2,8 +2,10 @@
 
 use api::{
     kinds::{Kind, namespace::NAMESPACE},
+    meta,
     status::{Cause, Details, Status},
 };
+use serde_json::Value;
 use store::{Guard, View};
 
 use crate::{
@@ -12,7 +14,7 @@ use crate::{
 };
 
 /// Namespaces that cannot be deleted.
-pub(crate) const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
+const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 
 /// The namespace of a new object must be there and stay.
 ///
@@ -41,4 +43,13 @@ fn terminating(kind: &Kind, namespace: &str, name: &str) -> ApiError {
     };
     status.details = Some(Details { causes: vec![cause], ..status.details.unwrap_or_default() });
     status.into()
+}
+
+/// Rejects the deletion of a system namespace.
+pub(super) fn check_delete(namespace: &Value) -> Result<(), ApiError> {
+    let name = meta::name(namespace);
+    if IMMORTAL.contains(&name) {
+        return Err(ApiError::forbidden(&NAMESPACE, name, "this namespace may not be deleted"));
+    }
+    Ok(())
 }

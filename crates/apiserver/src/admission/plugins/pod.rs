@@ -1,7 +1,4 @@
-//! What a new pod is given by the cluster: its ServiceAccount with a token and pull secrets, its priority, how long it bears a
-//! node that is gone. Main function: [`complete`]. Spec:
-//! <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/> (ServiceAccount, Priority,
-//! PodTopologyLabels, DefaultTolerationSeconds, RuntimeClass, LimitRanger).
+//! Helpers that the admission plugins for pods share.
 
 use api::{
     kinds::{Kind, pod::POD},
@@ -10,27 +7,9 @@ use api::{
 use serde_json::{Value, json};
 use store::{Guard, View};
 
-use super::{
-    default_toleration_seconds, limit_ranger::limit_ranges, pod_topology_labels::place, priority::priority,
-    runtime_class::runtime_class, service_account::service_account,
-};
-use crate::{Config, object, status::ApiError};
+use crate::{object, status::ApiError};
 
 pub(super) type Guards = Result<Vec<Guard>, ApiError>;
-
-/// Completes a new pod that was defaulted, in place.
-///
-/// # Errors
-/// 403 where it names what is not there, or claims what it may not.
-pub(crate) fn complete(config: &Config, view: &View, pod: &mut Value) -> Guards {
-    default_toleration_seconds::fill(config, view, pod);
-    let mut guards = service_account(view, pod)?;
-    guards.extend(priority(view, pod)?);
-    guards.extend(limit_ranges(view, pod)?);
-    place(view, pod);
-    guards.extend(runtime_class(view, pod)?);
-    Ok(guards)
-}
 
 pub(super) fn refused(pod: &Value, why: &str) -> ApiError {
     ApiError::forbidden(&POD, meta::name(pod), why)

@@ -57,7 +57,7 @@ fn default_class(view: &View) -> Option<Value> {
 ///
 /// # Errors
 /// 403 where there is another.
-pub(crate) fn only_default(view: &View, class: &Value) -> Result<(), ApiError> {
+pub(super) fn only_default(view: &View, class: &Value) -> Result<(), ApiError> {
     let other = default_class(view).filter(|other| meta::name(other) != meta::name(class));
     match other.filter(|_| is_true(class, "/globalDefault")) {
         Some(other) => {

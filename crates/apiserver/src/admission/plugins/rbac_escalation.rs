@@ -9,7 +9,7 @@ use crate::{request::Request, state::ServerState, status::ApiError};
 ///
 /// # Errors
 /// 403, or 404 where a binding names a role that is not there.
-pub(crate) fn escalation(
+pub(super) fn escalation(
     shared: &ServerState,
     request: &Request,
     new: &Value,

@@ -25,8 +25,7 @@ type Guards = Result<Vec<Guard>, ApiError>;
 ///
 /// # Errors
 /// None: without a class a claim waits for one.
-pub(crate) fn complete_claim(view: &View, claim: &mut Value) -> Guards {
-    protect(claim, persistent_volume_claim::PROTECTION);
+pub(super) fn complete_claim(view: &View, claim: &mut Value) -> Guards {
     if fit::class(claim).is_none() {
         let prefix = object::prefix(&STORAGE_CLASS, "");
         let classes = view.range(&prefix, None).map(|record| object::decode(record));
@@ -37,11 +36,17 @@ pub(crate) fn complete_claim(view: &View, claim: &mut Value) -> Guards {
     Ok(Vec::new())
 }
 
+/// Adds the finalizer that delays the deletion of a claim while a pod uses it.
+pub(super) fn protect_claim(claim: &mut Value) -> Guards {
+    protect(claim, persistent_volume_claim::PROTECTION);
+    Ok(Vec::new())
+}
+
 /// A volume goes only when no claim has it.
 ///
 /// # Errors
 /// None.
-pub(crate) fn complete_volume(_: &View, volume: &mut Value) -> Guards {
+pub(super) fn complete_volume(_: &View, volume: &mut Value) -> Guards {
     protect(volume, persistent_volume::PROTECTION);
     Ok(Vec::new())
 }
@@ -50,7 +55,7 @@ pub(crate) fn complete_volume(_: &View, volume: &mut Value) -> Guards {
 ///
 /// # Errors
 /// None.
-pub(crate) fn complete_attributes(_: &View, class: &mut Value) -> Guards {
+pub(super) fn complete_attributes(_: &View, class: &mut Value) -> Guards {
     protect(class, volume_attributes_class::PROTECTION);
     Ok(Vec::new())
 }
@@ -67,7 +72,7 @@ fn protect(object: &mut Value, finalizer: &str) {
 ///
 /// # Errors
 /// 403 where not.
-pub(crate) fn keep_to_ranges(view: &View, claim: &Value) -> Guards {
+pub(super) fn keep_to_ranges(view: &View, claim: &Value) -> Guards {
     let prefix = object::prefix(&LIMIT_RANGE, meta::namespace(claim));
     let check = |record: &std::sync::Arc<store::Record>| {
         limits::check_claim(&object::decode(record), claim).map_err(|why| refused(claim, &why))?;
@@ -84,7 +89,7 @@ fn refused(claim: &Value, why: &str) -> ApiError {
 ///
 /// # Errors
 /// 403 where not.
-pub(crate) fn grow(view: &View, old: &Value, new: &Value) -> Guards {
+pub(super) fn grow(view: &View, old: &Value, new: &Value) -> Guards {
     if meta::is_being_deleted(old) {
         return Ok(Vec::new());
     }

@@ -13,7 +13,7 @@ const NOT_READY: &str = "node.kubernetes.io/not-ready";
 ///
 /// # Errors
 /// None.
-pub(crate) fn complete(_: &View, node: &mut Value) -> Result<Vec<Guard>, ApiError> {
+pub(super) fn complete(_: &View, node: &mut Value) -> Result<Vec<Guard>, ApiError> {
     let same = |taint: &Value| text(taint, "/key") == NOT_READY && text(taint, "/effect") == "NoSchedule";
     if !items(node, "/spec/taints").iter().any(same)
         && let Some(spec) = child(node, "spec")
