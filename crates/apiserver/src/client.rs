@@ -1,6 +1,8 @@
 //! The same pipeline without HTTP: what controllers, the scheduler and kubelets of this node write and read through.
 //! Authorization, admission and ownership see these requests like any other. Main type: [`Client`].
 
+mod local;
+
 use std::sync::Arc;
 
 use api::kinds::Kind;

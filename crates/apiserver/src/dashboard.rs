@@ -46,6 +46,7 @@ const FILES: &[(&str, &[u8])] = files![
     "drain.js",
     "edit.js",
     "events.js",
+    "format.js",
     "frame.js",
     "grid.js",
     "icon.svg",
@@ -67,7 +68,6 @@ const FILES: &[(&str, &[u8])] = files![
     "style.css",
     "table.js",
     "terminal.js",
-    "words.js",
     "workloads.js",
     "yaml.js",
 ];

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+pub use api_common::request::{BodyType, Change, ChangeStream, Items};
 use bytes::Bytes;
 use jiff::Timestamp;
 use serde_json::Value;
-use store::{Record, Revision};
+use store::Record;
 
 use self::{
     conversions::Conversions,
     remarks::Remarks,
     route::{Target, Verb},
 };
-use crate::{credentials::client_certificates::Lease, http::query::Query, status::ApiError};
+use crate::{credentials::client_certificates::Lease, http::query::Query};
 
 pub(crate) mod attributes;
 pub(crate) mod content_type;
@@ -31,26 +31,6 @@ pub const WARNINGS_MAX: usize = 256;
 
 /// Who asks.
 pub type User = auth::User;
-
-/// Media type of a request's body.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum BodyType {
-    /// JSON.
-    #[default]
-    Json,
-    /// YAML, or JSON, which is YAML.
-    Yaml,
-    /// Protobuf, of a built-in kind.
-    Protobuf,
-    /// RFC 6902.
-    JsonPatch,
-    /// RFC 7396.
-    MergePatch,
-    /// Kubernetes strategic merge patch.
-    StrategicPatch,
-    /// Server-side apply.
-    Apply,
-}
 
 /// One request on an object or a collection.
 #[derive(Clone, Debug)]
@@ -88,19 +68,6 @@ pub enum Object {
     Stored(Arc<Record>),
     /// In served form.
     Made(Value),
-}
-
-/// A collection at one revision.
-#[derive(Clone, Debug)]
-pub struct Items {
-    /// The collection's revision.
-    pub revision: Revision,
-    /// Its objects, in key order.
-    pub records: Vec<Arc<Record>>,
-    /// Where to go on; empty at the end.
-    pub continue_token: String,
-    /// How many are left after this page, where known.
-    pub remaining: Option<usize>,
 }
 
 /// What an answer says.
@@ -144,41 +111,4 @@ impl Reply {
         self.warnings.extend(warnings.into_iter().take(WARNINGS_MAX.saturating_sub(self.warnings.len())));
         self
     }
-}
-
-/// One change as a watcher sees it.
-#[derive(Clone, Debug)]
-pub enum Change {
-    /// It is there now, or was at the start.
-    Added(Arc<Record>),
-    /// It has changed.
-    Modified(Arc<Record>),
-    /// It is gone, or no longer wanted, since this revision.
-    Deleted(Arc<Record>, Revision),
-    /// Nothing up to here was missed; `initial` ends the initial state.
-    Bookmark {
-        /// Up to where.
-        revision: Revision,
-        /// Does it end the initial state?
-        initial: bool,
-    },
-    /// The last one: why the watch ends.
-    Failed(ApiError),
-}
-
-impl Change {
-    /// About how large its object is.
-    pub(crate) fn bytes(&self) -> usize {
-        match self {
-            Self::Added(record) | Self::Modified(record) | Self::Deleted(record, _) => record.body.rendered_bound(),
-            Self::Bookmark { .. } | Self::Failed(_) => 0,
-        }
-    }
-}
-
-/// The events of an open watch.
-#[async_trait]
-pub trait ChangeStream: std::fmt::Debug + Send {
-    /// Waits for the next batch of changes. Returns `None` when the watch has ended.
-    async fn next(&mut self) -> Option<Vec<Change>>;
 }

@@ -52,7 +52,7 @@ mod tests {
     use api::kinds::event::CORE_EVENT;
 
     use super::*;
-    use node_api::testing::Cluster;
+    use node_api_testing::Cluster;
 
     #[tokio::test]
     async fn the_same_event_is_counted_and_another_is_written() {
@@ -64,7 +64,7 @@ mod tests {
         let written = async || {
             let listed = cluster.admin.list(&CORE_EVENT, "default", &[]).await.unwrap();
             let items: Vec<Value> =
-                listed.records.iter().map(|record| apiserver::object::served(&CORE_EVENT, record)).collect();
+                listed.records.iter().map(|record| api_common::object::served(&CORE_EVENT, record)).collect();
             let mut seen: Vec<(String, u64)> = items
                 .iter()
                 .map(|item| (item["message"].as_str().unwrap().to_owned(), item["count"].as_u64().unwrap()))

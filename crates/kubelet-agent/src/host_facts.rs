@@ -169,9 +169,9 @@ pub fn node_info(runtime: &str) -> Value {
         "kernelVersion": text("/proc/sys/kernel/osrelease"),
         "osImage": pretty.trim_matches('"'),
         "containerRuntimeVersion": runtime,
-        "kubeletVersion": apiserver::version::GIT_VERSION,
+        "kubeletVersion": api_common::version::GIT_VERSION,
         // Deprecated, and still shown by clients.
-        "kubeProxyVersion": apiserver::version::GIT_VERSION,
+        "kubeProxyVersion": api_common::version::GIT_VERSION,
         "operatingSystem": "linux",
         "architecture": architecture(),
     });

@@ -18,8 +18,8 @@ use api::{
         read::text,
     },
 };
-use apiserver::ApiError;
-use apiserver::client::PatchType;
+use api_common::ApiError;
+use api_common::client::PatchType;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use kubelet::node;

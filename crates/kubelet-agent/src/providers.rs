@@ -204,7 +204,7 @@ mod tests {
 
     use api::kinds::{pod::POD, service_account::SERVICE_ACCOUNT};
     use api::meta;
-    use node_api::testing::Cluster;
+    use node_api_testing::Cluster;
     use runtime::PodRef;
 
     use super::*;

@@ -26,7 +26,7 @@ use super::users::UserRanges;
 use super::*;
 use crate::devices::Devices;
 use node_api::Informer;
-use node_api::testing::Cluster;
+use node_api_testing::Cluster;
 
 mod shutdown;
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use api::kinds::pod::POD;
 use api::meta;
-use apiserver::client::PatchType;
+use api_common::client::PatchType;
 use kubelet::model::Pod;
 use kubelet::observed::{Network, Token, Volumes};
 use kubelet::probe::is_as_before;

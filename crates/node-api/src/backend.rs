@@ -5,10 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use api::kinds::Kind;
-use apiserver::request::Items;
-use apiserver::request::route::Verb;
-use apiserver::request::{Change, ChangeStream};
-use apiserver::{ApiError, Client, object};
+use api_common::client::LocalClient;
+use api_common::request::{Change, ChangeStream, Items, Verb};
+use api_common::{ApiError, object};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -24,7 +23,19 @@ use super::wire::{Call, Face, News, Reply, Request, Told};
 use supervisor::Error;
 
 /// The API of this node, while it serves one.
-pub type Local = Arc<dyn Fn() -> Option<Client> + Send + Sync>;
+pub type Local = Arc<dyn LocalServer>;
+
+/// Access to the API server in this process. Implemented for closures that return a client while the server runs.
+pub trait LocalServer: Send + Sync {
+    /// Returns a client that acts as `face` of the node `name`, or `None` if no API server is running.
+    fn client(&self, face: Face, name: &str) -> Option<Box<dyn LocalClient>>;
+}
+
+impl<C: LocalClient, F: Fn() -> Option<C> + Send + Sync> LocalServer for F {
+    fn client(&self, face: Face, name: &str) -> Option<Box<dyn LocalClient>> {
+        self().map(|client| client.as_user(face.user(name), face.agent()))
+    }
+}
 
 /// How long a voter may take for one answer: its own waiting for a quorum (10 s) and a slow network.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(15);
@@ -64,8 +75,8 @@ impl Members {
         Self { name, local, dial, voters, first }
     }
 
-    fn client(&self, face: Face) -> Option<Client> {
-        (self.local)().map(|client| client.of(face.user(&self.name), face.agent()))
+    fn client(&self, face: Face) -> Option<Box<dyn LocalClient>> {
+        self.local.client(face, &self.name)
     }
 
     /// Asks one voter after the other until one answers.
@@ -105,7 +116,7 @@ impl Backend for Members {
     fn call(&self, call: Call) -> BoxFuture<'_, Result<Value, ApiError>> {
         Box::pin(async move {
             if let Some(client) = self.client(call.face) {
-                return answer(&client, call).await;
+                return answer(&*client, call).await;
             }
             let read = async |mut channel: Channel| {
                 channel.finish().await?;
@@ -123,7 +134,7 @@ impl Backend for Members {
     fn watch(&self, call: Call) -> BoxFuture<'_, Result<Feed, ApiError>> {
         Box::pin(async move {
             if let Some(client) = self.client(call.face) {
-                let feed = follow(&client, call).await?;
+                let feed = follow(&*client, call).await?;
                 let feed = stream::unfold(feed, |mut feed| async move { Some((feed.next().await?, feed)) });
                 return Ok(feed.boxed());
             }
@@ -155,7 +166,7 @@ fn news(frame: &[u8]) -> Result<Option<Vec<News>>, Error> {
 }
 
 /// Answers one question through the pipeline.
-pub(super) async fn answer(client: &Client, call: Call) -> Result<Value, ApiError> {
+pub(super) async fn answer(client: &dyn LocalClient, call: Call) -> Result<Value, ApiError> {
     let Call { kind, namespace, name, part, patch, body, .. } = &call;
     let parameters: Vec<(&str, &str)> = call.parameters.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
     match call.verb {
@@ -181,7 +192,7 @@ fn list(kind: &Kind, items: &Items) -> Value {
 }
 
 /// Follows a collection through the pipeline.
-pub(super) async fn follow(client: &Client, call: Call) -> Result<LocalFeed, ApiError> {
+pub(super) async fn follow(client: &dyn LocalClient, call: Call) -> Result<LocalFeed, ApiError> {
     let parameters: Vec<(&str, &str)> = call.parameters.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
     let feed = client.watch(call.kind, &call.namespace, &parameters).await?;
     Ok(LocalFeed { kind: call.kind, face: call.face, feed: Some(feed) })

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{kinds::Kind, meta};
-use apiserver::ApiError;
-use apiserver::client::PatchType;
-use apiserver::request::route::Verb;
+use api_common::ApiError;
+use api_common::client::PatchType;
+use api_common::request::Verb;
 use serde_json::Value;
 use tracing::debug;
 

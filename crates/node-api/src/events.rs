@@ -6,8 +6,8 @@
 
 use api::kinds::event::CORE_EVENT;
 use api::meta;
-use apiserver::ApiError;
-use apiserver::client::PatchType;
+use api_common::ApiError;
+use api_common::client::PatchType;
 use async_trait::async_trait;
 use jiff::Timestamp;
 use serde_json::{Value, json};

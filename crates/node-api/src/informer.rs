@@ -225,7 +225,7 @@ impl Follow {
         Ended { anew: present.is_some(), went_well: present.is_none() }
     }
 
-    fn failed(&mut self, error: &apiserver::ApiError, anew: bool, went_well: bool) -> Ended {
+    fn failed(&mut self, error: &api_common::ApiError, anew: bool, went_well: bool) -> Ended {
         self.refused = if error.code() == 403 { self.refused.saturating_add(1) } else { 0 };
         match self.refused {
             // Before that the authorizers may not have seen yet what entitles this node.
@@ -250,7 +250,7 @@ impl Follow {
     }
 
     /// Takes news over; `present` are the keys seen while the state at the start still comes. Returns why the watch ends.
-    fn take(&mut self, news: Vec<News>, present: &mut Option<BTreeSet<Key>>) -> Option<apiserver::ApiError> {
+    fn take(&mut self, news: Vec<News>, present: &mut Option<BTreeSet<Key>>) -> Option<api_common::ApiError> {
         let mut changed = BTreeSet::new();
         let mut failed = None;
         for piece in news {

@@ -22,9 +22,3 @@ pub use informer::{Changes, Informer, Key};
 pub use object::Object;
 pub use server::Server;
 pub use wire::{Call, Face, News};
-
-#[cfg(any(test, feature = "testing"))]
-#[allow(clippy::unwrap_used, reason = "a test that cannot have it fails")]
-pub mod testing;
-#[cfg(test)]
-mod tests;

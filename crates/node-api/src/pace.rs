@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver::request::Change;
+use api_common::request::Change;
 
 /// The pause for each watch that is paced at this voter. With three voters that is a millisecond for each node.
 const PAUSE_PER_WATCH: Duration = Duration::from_millis(3);
@@ -49,7 +49,7 @@ pub(super) fn coalesced(mut changes: Vec<Change>) -> Vec<Change> {
 #[cfg(test)]
 mod tests {
     use api::kinds::node::NODE;
-    use apiserver::object;
+    use api_common::object;
     use serde_json::json;
     use store::Revision;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::endpoint_slice::ENDPOINT_SLICE;
-use apiserver::ApiError;
-use apiserver::request::Change;
+use api_common::ApiError;
+use api_common::request::Change;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use net_cluster::calls::{API_CALL, API_WATCH};
@@ -100,12 +100,12 @@ impl Server {
         let name = (self.name_of)(id).ok_or("this member is unknown here")?;
         let question = channel.receive_within(REQUEST_LIMIT).await?.ok_or("no question")?;
         let call = Call::try_from(serde_json::from_slice::<Request>(&question)?)?;
-        let client = (self.local)().map(|client| client.of(call.face.user(&name), call.face.agent()));
+        let client = self.local.client(call.face, &name);
         match (method == API_WATCH, client) {
             (false, client) => {
                 let reply = match client {
                     None => Reply::Elsewhere,
-                    Some(client) => reply(Box::pin(answer(&client, call)).await),
+                    Some(client) => reply(Box::pin(answer(&*client, call)).await),
                 };
                 send(&mut channel, &reply).await?;
             }
@@ -113,7 +113,7 @@ impl Server {
             (true, Some(client)) => {
                 let pace = std::ptr::eq(call.kind, &ENDPOINT_SLICE).then(|| Pace::clone(&self.pace));
                 // Boxed, or each watch would keep the room of a request for as long as it lasts.
-                stream(channel, Box::pin(follow(&client, call)).await, self, pace).await?;
+                stream(channel, Box::pin(follow(&*client, call)).await, self, pace).await?;
             }
         }
         Ok(())

@@ -3,9 +3,9 @@
 
 use api::kinds::{self, Kind};
 use api::status::Status;
-use apiserver::ApiError;
-use apiserver::client::PatchType;
-use apiserver::request::route::Verb;
+use api_common::ApiError;
+use api_common::client::PatchType;
+use api_common::request::Verb;
 use auth::User;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

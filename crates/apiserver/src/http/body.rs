@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use api::status::Status;
+use api_common::ApiError;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream::BoxStream};
 use http_body_util::BodyExt;
@@ -141,6 +143,16 @@ where
     Ok(if joined.is_empty() { first } else { joined.freeze() })
 }
 
+impl From<BodyError> for ApiError {
+    fn from(error: BodyError) -> Self {
+        match error {
+            BodyError::TooLarge => Status::request_entity_too_large(MAX_BODY_BYTES).into(),
+            BodyError::Slow(_) => Status::failure(408, "Timeout", error.to_string(), None).into(),
+            BodyError::Broken(_) => Self::bad_request(error.to_string()),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,5 +177,13 @@ mod tests {
         let body = ReplyBody::Stream(futures::stream::pending().boxed());
         let timeout = Duration::from_secs(3);
         assert_eq!(read(body, timeout).await, Err(BodyError::Slow(timeout)));
+    }
+
+    #[test]
+    fn an_oversized_body_is_a_413() {
+        let status = ApiError::from(BodyError::TooLarge).to_json();
+        assert_eq!(status["code"], 413);
+        assert_eq!(status["reason"], "RequestEntityTooLarge");
+        assert_eq!(status["message"], "Request entity too large: limit is 3145728");
     }
 }

@@ -5,6 +5,7 @@ use api::{
     catalog::Catalog,
     kinds::{Kind, Subresource},
 };
+pub use api_common::request::Verb;
 use http::Method;
 
 use crate::http::query::{Query, decode};
@@ -14,53 +15,6 @@ const MAX_SEGMENTS: usize = 16;
 
 /// The part of a pod or Service that has paths of its own below it.
 pub const PROXY: &str = "proxy";
-
-/// What is done, as RBAC names it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Verb {
-    /// One object is read.
-    Get,
-    /// A collection is read.
-    List,
-    /// A collection is followed.
-    Watch,
-    /// An object is made.
-    Create,
-    /// An object is replaced.
-    Update,
-    /// An object is changed in part.
-    Patch,
-    /// An object is removed.
-    Delete,
-    /// A collection is emptied.
-    DeleteCollection,
-    /// A pod is asked, through `proxy`, what may be asked of it. RBAC has no word for that: only a rule for all verbs has it.
-    Options,
-}
-
-impl Verb {
-    /// As RBAC rules and discovery write it.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Get => "get",
-            Self::List => "list",
-            Self::Watch => "watch",
-            Self::Create => "create",
-            Self::Update => "update",
-            Self::Patch => "patch",
-            Self::Delete => "delete",
-            Self::DeleteCollection => "deletecollection",
-            Self::Options => "",
-        }
-    }
-
-    /// Does it change nothing?
-    #[must_use]
-    pub fn reads(self) -> bool {
-        matches!(self, Self::Get | Self::List | Self::Watch)
-    }
-}
 
 /// An object, a collection or a part of an object.
 #[derive(Clone, Debug)]

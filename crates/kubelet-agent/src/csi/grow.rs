@@ -4,7 +4,7 @@
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::meta;
 use api::quantity::{Format, Quantity};
-use apiserver::client::PatchType;
+use api_common::client::PatchType;
 use kubelet::event::PodEvent;
 use kubelet::volume::Growth;
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::kinds::{csi_node::CSI_NODE, node::NODE, read::items};
 use api::meta;
-use apiserver::client::PatchType;
+use api_common::client::PatchType;
 use serde_json::{Value, json};
 use tracing::warn;
 
@@ -107,7 +107,7 @@ fn entry(name: &str, driver: &Driver) -> Value {
     entry
 }
 
-async fn object(kubelet: &KubeletContext, node: &Value, drivers: Vec<Value>) -> Result<(), apiserver::ApiError> {
+async fn object(kubelet: &KubeletContext, node: &Value, drivers: Vec<Value>) -> Result<(), api_common::ApiError> {
     let (api, name) = (&kubelet.api, &kubelet.name);
     let owner = json!({ "apiVersion": "v1", "kind": "Node", "name": name, "uid": meta::uid(node) });
     let mut object = match api.get(&CSI_NODE, "", name).await {

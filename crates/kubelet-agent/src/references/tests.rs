@@ -4,7 +4,7 @@ use net_cluster::seal::SealKey;
 use serde_json::json;
 
 use super::*;
-use node_api::testing::{Cluster, Line};
+use node_api_testing::{Cluster, Line};
 
 /// A pod of this uid with the claim `c` and the ConfigMap `m`.
 fn pod(uid: &str) -> Value {

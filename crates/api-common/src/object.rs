@@ -32,7 +32,8 @@ pub fn prefix(kind: &Kind, namespace: &str) -> Key {
 }
 
 /// A random UUID. The library's own way asks the kernel each time.
-pub(crate) fn uid() -> String {
+#[must_use]
+pub fn uid() -> String {
     uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
 }
 
@@ -155,7 +156,8 @@ fn labels(object: &Value) -> Pairs {
 }
 
 /// What field selectors see of an object.
-pub(crate) fn fields(kind: &Kind, object: &Value) -> Pairs {
+#[must_use]
+pub fn fields(kind: &Kind, object: &Value) -> Pairs {
     let text = |pointer: &str| read::text(object, pointer);
     let mut pairs: Pairs = vec![("metadata.name".into(), text("/metadata/name").into())];
     if kind.namespaced {

@@ -1,6 +1,8 @@
 //! A cluster's API in memory, for tests of those who use it: the real pipeline over a store in memory, and voters that
 //! are asked over channels in memory.
 
+#![allow(clippy::unwrap_used, reason = "a test that cannot have it fails")]
+
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -16,9 +18,9 @@ use rustls_pki_types::PrivatePkcs8KeyDer;
 use serde_json::Value;
 use store::{MemoryStorage, State};
 
-use super::Api;
-use super::backend::Members;
-use super::server::Server;
+use node_api::Api;
+use node_api::backend::Members;
+use node_api::server::Server;
 
 /// A cluster of one store.
 pub struct Cluster {
@@ -100,7 +102,7 @@ impl Line {
     pub fn api(&self) -> Api {
         let counted = self.clone();
         let voters = Arc::new(move || (0..counted.voters.lock().len() as u64).map(NodeId).collect());
-        Api::new(Arc::new(Members::new("n1".into(), Arc::new(|| None), Arc::new(self.clone()), voters)))
+        Api::new(Arc::new(Members::new("n1".into(), Arc::new(|| None::<Client>), Arc::new(self.clone()), voters)))
     }
 
     /// Another server at a voter, or none.

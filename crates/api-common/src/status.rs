@@ -9,8 +9,6 @@ use api::{
 use serde_json::{Value, json};
 use store::{ReadError, WatchError, WriteError};
 
-use crate::http::body::{BodyError, MAX_BODY_BYTES};
-
 /// Seconds a client is asked to wait before it tries again.
 const RETRY_SECONDS: u32 = 1;
 
@@ -252,16 +250,6 @@ impl From<WatchError> for ApiError {
     }
 }
 
-impl From<BodyError> for ApiError {
-    fn from(error: BodyError) -> Self {
-        match error {
-            BodyError::TooLarge => Status::request_entity_too_large(MAX_BODY_BYTES).into(),
-            BodyError::Slow(_) => Status::failure(408, "Timeout", error.to_string(), None).into(),
-            BodyError::Broken(_) => Self::bad_request(error.to_string()),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -281,6 +269,5 @@ mod tests {
         check(ApiError::too_large_version(9, 3), 504, "Timeout", "Timeout: Too large resource version: 9, current: 3");
         let message = "forbidden: User \"u\" cannot get path \"/x\"";
         check(ApiError::forbidden_path("u", "get", "/x"), 403, "Forbidden", message);
-        check(BodyError::TooLarge.into(), 413, "RequestEntityTooLarge", "Request entity too large: limit is 3145728");
     }
 }

@@ -1,5 +1,7 @@
 //! A node's questions through the real pipeline: in process, and through voters that come and go.
 
+#![allow(clippy::unwrap_used, reason = "test helpers panic on failure")]
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -8,8 +10,8 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::testing::{Cluster, Line};
-use super::{Api, Face, Informer};
+use node_api::{Api, Face, Informer};
+use node_api_testing::{Cluster, Line};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -38,7 +40,7 @@ async fn check(api: Api) {
     assert_eq!(error.code(), 403);
     assert!(error.to_string().ends_with(r#"node "n1" is not allowed to modify node "n2""#), "{error}");
     let patch = json!({ "status": { "nodeInfo": { "kernelVersion": "6" } } });
-    let strategic = apiserver::client::PatchType::StrategicPatch;
+    let strategic = api_common::client::PatchType::StrategicPatch;
     let changed = api.patch(&NODE, "", "n1", "status", &patch, strategic).await.unwrap();
     assert_eq!(changed["status"]["nodeInfo"]["kernelVersion"], "6");
     assert_eq!(api.get(&SECRET, "default", "s").await.unwrap_err().code(), 403);
@@ -112,7 +114,7 @@ async fn of_a_slice_that_changes_all_the_time_a_node_hears_the_last() {
     slice = cluster.create(&ENDPOINT_SLICE, "kube-system", &slice).await;
     let news = api.watch(&ENDPOINT_SLICE, "kube-system", &[]).await.unwrap();
     let mut turns = news.flat_map(futures::stream::iter).map(|news| match news {
-        super::News::Put(slice) => slice.value()["metadata"]["labels"]["turn"].clone(),
+        node_api::News::Put(slice) => slice.value()["metadata"]["labels"]["turn"].clone(),
         other => panic!("{other:?}"),
     });
     assert_eq!(turns.next().await, Some(Value::Null));

@@ -1,0 +1,78 @@
+//! Implements [`LocalClient`], through which crates that do not depend on the API server use a [`Client`].
+
+use api::kinds::Kind;
+use api_common::{
+    ApiError,
+    client::{LocalClient, PatchType},
+    request::{ChangeStream, Items},
+};
+use async_trait::async_trait;
+use auth::User;
+use serde_json::Value;
+
+use super::Client;
+
+#[async_trait]
+impl LocalClient for Client {
+    fn as_user(&self, user: User, agent: &str) -> Box<dyn LocalClient> {
+        Box::new(self.of(user, agent))
+    }
+
+    async fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Result<Value, ApiError> {
+        Client::get(self, kind, namespace, name).await
+    }
+
+    async fn list(&self, kind: &'static Kind, namespace: &str, parameters: &[(&str, &str)]) -> Result<Items, ApiError> {
+        Client::list(self, kind, namespace, parameters).await
+    }
+
+    async fn watch(
+        &self,
+        kind: &'static Kind,
+        namespace: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<Box<dyn ChangeStream>, ApiError> {
+        Client::watch(self, kind, namespace, parameters).await
+    }
+
+    async fn create(&self, kind: &'static Kind, namespace: &str, object: &Value) -> Result<Value, ApiError> {
+        Client::create(self, kind, namespace, object).await
+    }
+
+    async fn create_part(
+        &self,
+        kind: &'static Kind,
+        namespace: &str,
+        name: &str,
+        part: &str,
+        body: &Value,
+    ) -> Result<Value, ApiError> {
+        Client::create_part(self, kind, namespace, name, part, body).await
+    }
+
+    async fn update(&self, kind: &'static Kind, part: &str, object: &Value) -> Result<Value, ApiError> {
+        Client::update(self, kind, part, object).await
+    }
+
+    async fn patch(
+        &self,
+        kind: &'static Kind,
+        namespace: &str,
+        name: &str,
+        part: &str,
+        patch: &Value,
+        patch_type: PatchType,
+    ) -> Result<Value, ApiError> {
+        Client::patch(self, kind, namespace, name, part, patch, patch_type).await
+    }
+
+    async fn delete(
+        &self,
+        kind: &'static Kind,
+        namespace: &str,
+        name: &str,
+        options: &Value,
+    ) -> Result<Value, ApiError> {
+        Client::delete(self, kind, namespace, name, options).await
+    }
+}
