@@ -16,7 +16,7 @@ use runtime::ContainerState;
 
 use super::context::KubeletContext;
 use super::volumes::mounts::blocking;
-use super::{Uid, convert, host_facts};
+use super::{Uid, host_facts};
 use supervisor::Error;
 
 /// How far apart two looks are that tell how fast something grows, where somebody asks again and again.
@@ -159,7 +159,7 @@ impl Accountant {
     async fn add_usage(&self, pods: &mut [Pod]) {
         let groups = pods.iter().flat_map(|pod| pod.containers.iter().map(|one| &one.group).chain([&pod.group]));
         let used = self.kubelet.runtime.usage(groups.map(PathBuf::from).collect()).await.unwrap_or_default();
-        let of = |group: &str| used.get(Path::new(group)).copied().map(convert::usage);
+        let of = |group: &str| used.get(Path::new(group)).copied();
         for pod in pods {
             pod.usage = of(&pod.group).unwrap_or_default();
             // In a kernel of the pod's own containers have no groups here: one that is alone used all.

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::{Uid, convert};
+use super::Uid;
 
 /// How long an image that was found counts as present. One removed meanwhile fails its next container, which looks anew.
 const IMAGE_FRESH: Duration = Duration::from_secs(60);
@@ -181,8 +181,8 @@ impl RuntimeCache {
     /// What the runtime has of a pod.
     pub fn of(&self, uid: &str, observed: &mut Observed) {
         if let Some(listed) = self.pods.read().as_ref().and_then(|pods| pods.get(uid)) {
-            observed.sandboxes = listed.sandboxes.iter().cloned().map(convert::sandbox).collect();
-            observed.containers = listed.containers.iter().cloned().map(convert::container).collect();
+            observed.sandboxes.clone_from(&listed.sandboxes);
+            observed.containers.clone_from(&listed.containers);
         }
     }
 
@@ -219,7 +219,7 @@ impl RuntimeCache {
             return Some(image.clone());
         }
         // A reference that is none, and a runtime that does not answer, have no image; the pull says why.
-        let image = self.runtime.image(reference).await.ok().flatten().map(convert::image)?;
+        let image = self.runtime.image(reference).await.ok().flatten().map(Image::from)?;
         let mut images = self.images.write();
         if images.len() >= IMAGES_MAX {
             images.clear();

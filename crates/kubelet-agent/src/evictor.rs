@@ -150,14 +150,14 @@ impl Evictor {
     async fn memory_load(&self, pod: &Pod) -> (i64, BTreeMap<String, i64>) {
         let group = cgroup_parent(&self.kubelet.facts().cgroup_root, pod);
         let containers = self.newest(&pod.metadata.uid);
-        let groups = containers.values().map(|id| group.join(id)).chain([group.clone()]).collect();
+        let groups = containers.values().map(|id| group.join(id.as_str())).chain([group.clone()]).collect();
         let used = self.kubelet.runtime.usage(groups).await.unwrap_or_default();
         let of = |group: &Path| used.get(group).map_or(0, |usage| usage.working_set);
-        (of(&group), containers.into_iter().map(|(name, id)| (name, of(&group.join(id)))).collect())
+        (of(&group), containers.into_iter().map(|(name, id)| (name, of(&group.join(id.as_str())))).collect())
     }
 
     /// Ids of the newest containers of a pod, by name.
-    fn newest(&self, uid: &str) -> BTreeMap<String, String> {
+    fn newest(&self, uid: &str) -> BTreeMap<String, ContainerId> {
         let mut observed = Observed::default();
         self.kubelet.cache.of(uid, &mut observed);
         observed.containers.sort_by_key(|one| one.attempt);
@@ -196,7 +196,7 @@ impl Evictor {
         let metadata = &pod.metadata;
         let of = PodRef { uid: uid.clone(), namespace: metadata.namespace.clone(), name: metadata.name.clone() };
         for (name, id) in self.newest(uid) {
-            let written = self.kubelet.runtime.written(&ContainerId::from(id)).await?;
+            let written = self.kubelet.runtime.written(&id).await?;
             let logs = log_path(&places.logs, &of, &name, 0).parent().map(Path::to_owned).unwrap_or_default();
             found.containers.push((name, written, logs));
         }

@@ -15,7 +15,7 @@ use tracing::{debug, info, warn};
 use super::cache::Scope;
 use super::context::KubeletContext;
 use super::network::told;
-use super::{Uid, convert, devices, host_facts};
+use super::{Uid, devices, host_facts};
 use node_api::Key;
 
 /// Everything is listed and pods are woken so often although nothing was heard: repairs whatever was lost.
@@ -202,7 +202,7 @@ async fn follow_classes(kubelet: &KubeletContext) {
         let pods = kubelet.running();
         let shares = resources::of_classes(&facts.cgroup_root, host_facts::cpu_milli(), pods.iter().map(|pod| &**pod));
         for (group, bounds) in shares {
-            if let Err(error) = kubelet.runtime.bound(&group, &convert::resources(&bounds)).await {
+            if let Err(error) = kubelet.runtime.bound(&group, &bounds).await {
                 debug!(group = %group.display(), error = told(&error), "the pods of a class have no share");
             }
         }

@@ -32,7 +32,6 @@ pub mod claims;
 pub mod cleanup;
 pub mod collected;
 pub mod context;
-pub mod convert;
 pub mod csi;
 pub mod devices;
 pub mod disk_usage;

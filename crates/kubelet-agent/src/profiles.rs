@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use kubelet::{history::Verdict, model::Pod, node::app_armor, spec};
+use kubelet::{history::Verdict, model::Pod, node::app_armor};
 use runtime::Seccomp;
 use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
 use tracing::info;
@@ -29,11 +29,10 @@ const BYTES_MAX: u64 = 1 << 20;
 ///
 /// # Errors
 /// Where there is no such file below `folder`, or it is too long.
-pub async fn seccomp(folder: &Path, wanted: &spec::Seccomp) -> Result<Seccomp, String> {
+pub async fn seccomp(folder: &Path, wanted: &Seccomp) -> Result<Seccomp, String> {
     match wanted {
-        spec::Seccomp::Unconfined => Ok(Seccomp::Unconfined),
-        spec::Seccomp::RuntimeDefault => Ok(Seccomp::RuntimeDefault),
-        spec::Seccomp::Localhost(file) => {
+        Seccomp::Unconfined | Seccomp::RuntimeDefault | Seccomp::Profile { .. } => Ok(wanted.clone()),
+        Seccomp::Localhost(file) => {
             let (folder, file, name) = (folder.to_owned(), file.clone(), folder.join(file).display().to_string());
             let text = blocking(move || read(&folder, file)).await;
             let text =
@@ -119,7 +118,7 @@ mod tests {
         std::fs::write(dir.path().join("b.json"), "{}").unwrap();
         std::os::unix::fs::symlink("../b.json", folder.join("b.json")).unwrap();
         std::fs::write(folder.join("long.json"), vec![b' '; 1 + usize::try_from(BYTES_MAX).unwrap()]).unwrap();
-        let load = async |file: &str| seccomp(&folder, &spec::Seccomp::Localhost(file.into())).await;
+        let load = async |file: &str| seccomp(&folder, &Seccomp::Localhost(file.into())).await;
         let found = load("profiles/a.json").await.unwrap();
         assert!(matches!(found, Seccomp::Profile { text, .. } if *text == *b"{}"));
         for bad in ["../b.json", "b.json", "long.json", "profiles", "none.json"] {

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use api::kinds::{pod::POD, read::text, runtime_class::RUNTIME_CLASS};
 use kubelet::model::Pod;
-use kubelet::observed::{Image, Network, Volumes};
+use kubelet::observed::{Image, Network, Volumes, start_error};
 use kubelet::step::{HookAction, Outcome, Step, Target};
 use kubelet::volume::VolumeSet;
-use runtime::{ContainerId, Credentials, Propagation, PullError, RuntimeError, SandboxId};
+use runtime::{ContainerId, Credentials, Propagation, PullError, RuntimeError};
 use serde_json::json;
 use tokio::time::timeout;
 use tracing::warn;
@@ -21,7 +21,7 @@ use super::network::told;
 use super::providers::Asker;
 use super::pulled::Standing;
 use super::worker::PodWorker;
-use super::{collected, convert, kept_logs, profiles, until, volumes};
+use super::{collected, kept_logs, profiles, until, volumes};
 use words::{last_words, remove_log};
 
 mod env_files;
@@ -49,7 +49,7 @@ struct Failure(String);
 impl From<RuntimeError> for Failure {
     fn from(error: RuntimeError) -> Self {
         match &error {
-            RuntimeError::Start { message } => Self(convert::start_error(message)),
+            RuntimeError::Start { message } => Self(start_error(message)),
             other => Self(told(other)),
         }
     }
@@ -117,15 +117,19 @@ impl<'a> Steps<'a> {
     async fn ask_runtime(&mut self, step: &Step) -> Result<(), Failure> {
         let runtime = &self.kubelet.runtime;
         match step {
-            Step::RunSandbox(spec) => {
-                let handler = self.handler(&spec.runtime_class).await?;
-                let users = self.users().await?;
-                drop(runtime.run_sandbox(&convert::sandbox_spec(spec, &handler, users)).await?);
+            Step::RunSandbox { spec, runtime_class } => {
+                let mut spec = spec.clone();
+                spec.handler = self.handler(runtime_class).await?;
+                spec.namespaces.users = self.users().await?;
+                drop(runtime.run_sandbox(&spec).await?);
             }
             Step::CreateContainer(spec) => {
-                collected::prepare(&self.kubelet.places.collected, &spec.log_path)?;
-                let seccomp = profiles::seccomp(&self.kubelet.places.seccomp, &spec.security.seccomp).await?;
-                let mut wanted = convert::container_spec(spec, seccomp);
+                if let Some(log_path) = &spec.log_path {
+                    collected::prepare(&self.kubelet.places.collected, log_path)?;
+                }
+                let mut wanted = spec.clone();
+                wanted.security.seccomp =
+                    profiles::seccomp(&self.kubelet.places.seccomp, &spec.security.seccomp).await?;
                 if let Some(object) = self.kubelet.pod(&self.worker.uid)
                     && let Ok(pod) = Pod::read(&object)
                 {
@@ -143,7 +147,9 @@ impl<'a> Steps<'a> {
                 let id = created?;
                 let pod = self.worker.pod_ref();
                 let of = [&pod.name, &pod.namespace, &spec.name, id.as_str()];
-                if let Err(error) = collected::link(&self.kubelet.places.collected, &spec.log_path, of) {
+                if let Some(log_path) = &spec.log_path
+                    && let Err(error) = collected::link(&self.kubelet.places.collected, log_path, of)
+                {
                     warn!(%error, "a log is not found by those who collect logs");
                 }
                 self.made = Some(id);
@@ -154,11 +160,11 @@ impl<'a> Steps<'a> {
             }
             Step::ResizeContainer { target, resources, label } => {
                 let labels = label.iter().cloned().collect();
-                runtime.update(&self.id(target)?, &convert::resources(resources), &labels).await?;
+                runtime.update(&self.id(target)?, resources, &labels).await?;
                 // No news tells of it.
                 super::feed::list(self.kubelet, super::cache::Scope::Pod(&self.worker.uid)).await?;
             }
-            Step::BoundPod { group, resources } => runtime.bound(group, &convert::resources(resources)).await?,
+            Step::BoundPod { group, resources } => runtime.bound(group, resources).await?,
             Step::RemoveContainer { target, log } => {
                 runtime.remove(&self.id(target)?).await?;
                 if let Some(log) = log {
@@ -166,8 +172,8 @@ impl<'a> Steps<'a> {
                     remove_log(log)?;
                 }
             }
-            Step::StopSandbox { id } => runtime.stop_sandbox(&SandboxId::from(id.clone())).await?,
-            Step::RemoveSandbox { id } => runtime.remove_sandbox(&SandboxId::from(id.clone())).await?,
+            Step::StopSandbox { id } => runtime.stop_sandbox(id).await?,
+            Step::RemoveSandbox { id } => runtime.remove_sandbox(id).await?,
             other => return Err(Failure(format!("no such request of a runtime: {other:?}"))),
         }
         Ok(())
@@ -175,12 +181,12 @@ impl<'a> Steps<'a> {
 
     fn id(&self, target: &Target) -> Result<ContainerId, Failure> {
         let made = || self.made.clone();
-        let id = target.id.clone().map(ContainerId::from).or_else(made);
+        let id = target.id.clone().or_else(made);
         id.ok_or_else(|| Failure(format!("container {:?} was not made", target.name)))
     }
 
     fn checks(&self, target: &Target) -> Checks<'_> {
-        let id = target.id.clone().map(ContainerId::from).or_else(|| self.made.clone()).unwrap_or_default();
+        let id = target.id.clone().or_else(|| self.made.clone()).unwrap_or_default();
         Checks { runtime: &*self.kubelet.runtime, container: id }
     }
 
@@ -228,7 +234,7 @@ impl<'a> Steps<'a> {
 
     /// From another node, if one has it for everybody.
     async fn fetch(&self, reference: &str, standing: Standing) -> Option<Image> {
-        let image = convert::image(self.kubelet.peer_images.as_ref()?.fetch(reference, standing).await?);
+        let image = Image::from(self.kubelet.peer_images.as_ref()?.fetch(reference, standing).await?);
         self.kubelet.cache.forget_images();
         if standing == Standing::Public
             && let Err(error) = self.kubelet.pulled.came(reference, &image, None)
@@ -247,7 +253,7 @@ impl<'a> Steps<'a> {
         match self.kubelet.runtime.pull(reference, credentials).await {
             Ok(image) => {
                 self.kubelet.cache.forget_images();
-                let image = convert::image(image);
+                let image = Image::from(image);
                 pulled.came(reference, &image, credentials).map_err(&unwritten)?;
                 Ok(image)
             }

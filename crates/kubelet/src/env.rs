@@ -5,13 +5,13 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use api::gotext::quote;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use container_types::Environment;
 use serde_json::Value;
 
 use crate::{
     event::PodEvent,
     model::{Container, EnvFrom, EnvVarSource, KeyRef, Pod},
     observed::{NodeFacts, Reference, References},
-    spec::Environment,
     text::expand,
 };
 

@@ -23,7 +23,6 @@ pub mod resources;
 pub mod root;
 pub mod security;
 pub mod shutdown;
-pub mod spec;
 pub mod status;
 pub mod step;
 pub mod text;

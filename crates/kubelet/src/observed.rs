@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
 
+pub use container_types::{Container, ContainerState, Exit, Sandbox};
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -27,73 +28,6 @@ pub struct Observed {
     pub images: BTreeMap<String, Image>,
     /// Tokens in its volumes, by [`crate::volume::TokenRequest::key`].
     pub tokens: BTreeMap<String, Token>,
-}
-
-/// A sandbox as it is.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sandbox {
-    /// Its id.
-    pub id: String,
-    /// How many there were before.
-    pub attempt: u32,
-    /// Its namespaces are there. They are not after a stop or a reboot.
-    pub ready: bool,
-    /// When it was made.
-    pub created_at: Timestamp,
-    /// As given.
-    pub labels: BTreeMap<String, String>,
-}
-
-/// A container as it is.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Container {
-    /// Its id.
-    pub id: String,
-    /// Where it runs.
-    pub sandbox: String,
-    /// Its name in the pod.
-    pub name: String,
-    /// How many there were before.
-    pub attempt: u32,
-    /// Full reference of its image.
-    pub image: String,
-    /// Digest of its image's manifest, as `sha256:...`.
-    pub image_digest: String,
-    /// When it was made.
-    pub created_at: Timestamp,
-    /// What it does.
-    pub state: ContainerState,
-    /// As given.
-    pub labels: BTreeMap<String, String>,
-}
-
-/// What a container does.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ContainerState {
-    /// Made, not started.
-    Created,
-    /// It runs.
-    Running {
-        /// Since when.
-        started_at: Timestamp,
-    },
-    /// It ran.
-    Exited(Exit),
-}
-
-/// How a container ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Exit {
-    /// 0 to 255; 128 and the signal's number if one ended it. `None`: nobody saw it, as after a reboot.
-    pub code: Option<i32>,
-    /// The kernel killed a process of it for memory.
-    pub oom_killed: bool,
-    /// When it started.
-    pub started_at: Timestamp,
-    /// When it ended; when that was noticed, if nobody saw it.
-    pub finished_at: Timestamp,
-    /// Why it could not start, if that is so.
-    pub message: Option<String>,
 }
 
 /// A pod's network.
@@ -131,6 +65,24 @@ pub struct Image {
     pub user: String,
     /// It was pulled with credentials that this pod has not shown: for it, it is to be pulled anew.
     pub withheld: bool,
+}
+
+// The kubelet has its own image type because `withheld` depends on the pod, and because a plan needs only the user
+// from the image configuration.
+impl From<container_types::Image> for Image {
+    fn from(image: container_types::Image) -> Self {
+        let container_types::Image { reference, digest, size, config } = image;
+        Self { reference, digest, size, user: config.user, withheld: false }
+    }
+}
+
+/// Why a container did not start, in the words of upstream's runtimes.
+#[must_use]
+pub fn start_error(message: &str) -> String {
+    match message.starts_with("failed to create shim task") {
+        true => format!("failed to create containerd task: {message}"),
+        false => message.to_owned(),
+    }
 }
 
 /// When a token in a volume was issued and when it ends.

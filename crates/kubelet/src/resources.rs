@@ -7,12 +7,10 @@ use std::{
 };
 
 use api::quantity::Quantity;
+use container_types::Resources;
 use serde_json::Value;
 
-use crate::{
-    model::{Container, Pod, Resources as Wanted},
-    spec::Resources,
-};
+use crate::model::{Container, Pod, Resources as Wanted};
 
 pub(crate) mod total;
 

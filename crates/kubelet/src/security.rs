@@ -3,11 +3,11 @@
 //! Leaves out: SELinux.
 
 use api::gotext::quote;
+use container_types::{Seccomp, Security, User};
 
 use crate::{
     model::{Container, Pod, Profile},
     node::app_armor,
-    spec::{Seccomp, Security, User},
     text::pod_name,
 };
 
@@ -73,6 +73,7 @@ pub fn resolve(
         whole_proc: own.proc_mount.as_deref() == Some("Unmasked"),
         read_only_root: own.read_only_root_filesystem,
         no_new_privileges: own.allow_privilege_escalation == Some(false),
+        rlimits: Vec::new(),
         strict_groups: all.supplemental_groups_policy.as_deref() == Some("Strict"),
         seccomp: match own.seccomp_profile.as_ref().or(all.seccomp_profile.as_ref()) {
             _ if own.privileged => Seccomp::Unconfined,

@@ -5,13 +5,13 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use container_types::{ContainerId, ContainerSpec, Resources, SandboxId, SandboxSpec};
 use jiff::Timestamp;
 
 use crate::{
     env::file::{EnvFile, EnvFiles},
     observed::Image,
     probe::Check,
-    spec::{ContainerSpec, Resources, SandboxSpec},
     volume::VolumeSet,
 };
 
@@ -59,7 +59,12 @@ pub enum Step {
     /// Give the pod a network of its own.
     AttachNetwork,
     /// Make a sandbox.
-    RunSandbox(SandboxSpec),
+    RunSandbox {
+        /// The sandbox to create. The agent fills in `handler` and `namespaces.users`, which require I/O to resolve.
+        spec: Box<SandboxSpec>,
+        /// The RuntimeClass that is to run it; empty: the usual runtime.
+        runtime_class: String,
+    },
     /// Get an image. Answer [`Outcome::Pulled`].
     PullImage {
         /// The reference, as in the spec.
@@ -126,12 +131,12 @@ pub enum Step {
     /// Kill what runs in a sandbox and take its namespaces away.
     StopSandbox {
         /// Which.
-        id: String,
+        id: SandboxId,
     },
     /// Forget a sandbox and its containers.
     RemoveSandbox {
         /// Which.
-        id: String,
+        id: SandboxId,
     },
     /// Take the pod's network away.
     DetachNetwork,
@@ -191,7 +196,7 @@ pub struct Target {
     /// How many there were before.
     pub attempt: u32,
     /// Its id; `None`: the one that a step before it in the lane made.
-    pub id: Option<String>,
+    pub id: Option<ContainerId>,
 }
 
 /// What has to be there before a container is made.

@@ -8,10 +8,9 @@ use std::{
     path::Path,
 };
 
+use container_types::hex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-
-use crate::ids::hex;
 
 /// Entries of an archive; an image has two per layer or so.
 const ENTRIES_MAX: usize = 20_000;

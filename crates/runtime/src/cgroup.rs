@@ -13,10 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
-    Resources,
-    usage::{Files, GroupUsage},
-};
+use crate::{GroupUsage, Resources, usage::Files};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,

@@ -13,7 +13,6 @@ pub mod fuzz;
 mod handler;
 mod helper;
 mod host;
-mod ids;
 mod keyed;
 mod labels;
 mod layers;
@@ -25,25 +24,21 @@ mod pins;
 mod pull;
 mod reference;
 mod registry;
-mod spec;
-mod state;
 mod usage;
 mod users;
 
 pub use archive::ArchiveError;
+pub use container_types::{
+    Container, ContainerEvent, ContainerId, ContainerSpec, ContainerState, Environment, ExecSpec, Exit, Features,
+    GroupUsage, Hook, HostDevice, Image, ImageConfig, Mount, Namespaces, PodRef, Propagation, Resources, Rlimit,
+    Sandbox, SandboxId, SandboxSpec, Seccomp, Security, User, Users, Version,
+};
 pub use containerd::{Containerd, ContainerdConfig, Vacated};
 pub use error::RuntimeError;
 pub use exec::{Exec, ExecControl, TerminalSize};
 pub use handler::{ContainerRuntime, Events, ImageSource, Part};
 pub use helper::helper_main;
-pub use ids::{ContainerId, SandboxId};
 pub use memory::{MemoryRuntime, Program};
 pub use pull::{Credentials, PullError, PullSecrets, SecretsError};
 pub use registry::Http;
-pub use spec::{
-    ContainerSpec, ExecSpec, Hook, HostDevice, Mount, Namespaces, PodRef, Propagation, Resources, Rlimit, SandboxSpec,
-    Seccomp, Security, User,
-};
-pub use state::{Container, ContainerEvent, ContainerState, Exit, Features, Image, ImageConfig, Sandbox, Version};
-pub use usage::GroupUsage;
-pub use users::{Held, Users};
+pub use users::Held;

@@ -14,20 +14,10 @@ mod reader;
 mod rotate;
 mod watcher;
 
-use std::path::{Path, PathBuf};
-
 pub(crate) use audience::HEAD_BYTES;
+pub use container_types::log::log_path;
 pub use line::{Entry, Stream};
 pub use logger::{LoggerConfig, LoggerError};
 pub(crate) use logger::{WORD, logger_main};
 pub use reader::{LogError, LogReader, ReadOptions};
 pub use watcher::LogWatcher;
-
-use crate::PodRef;
-
-/// Where the output of one attempt of a container goes: `<root>/<namespace>_<name>_<uid>/<container>/<attempt>.log`.
-#[must_use]
-pub fn log_path(root: &Path, pod: &PodRef, container: &str, attempt: u32) -> PathBuf {
-    let folder = format!("{}_{}_{}", pod.namespace, pod.name, pod.uid);
-    root.join(folder).join(container).join(format!("{attempt}.log"))
-}

@@ -230,7 +230,7 @@ pub(crate) fn arguments(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec
 }
 
 fn environment(spec: &ContainerSpec, image: &ImageConfig) -> Vec<String> {
-    let own = spec.env.iter().map(|(name, value)| format!("{name}={value}"));
+    let own = spec.env.0.iter().map(|(name, value)| format!("{name}={value}"));
     let mut all: Vec<String> = Vec::new();
     for one in std::iter::once(PATH.to_owned()).chain(image.env.iter().cloned()).chain(own) {
         let name = one.split('=').next().unwrap_or_default();

@@ -20,9 +20,9 @@ use nix::{
 };
 
 use crate::{
-    ContainerId, SandboxId, SandboxSpec,
+    ContainerId, SandboxId, SandboxSpec, Users,
     pause::{self, HELD, PID},
-    users::{self, Held, Users},
+    users::{self, Held, UserNamespace},
 };
 
 /// The size of a pod's `/dev/shm`, as every Kubernetes runtime has it.

@@ -24,7 +24,8 @@ use rustix::{
     fs::CWD,
     mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree},
 };
-use serde::{Deserialize, Serialize};
+
+use crate::Users;
 
 /// The first argument of a helper.
 pub(crate) const WORD: &str = "userns";
@@ -32,24 +33,25 @@ pub(crate) const WORD: &str = "userns";
 /// What it says once it has done its part.
 const READY: u8 = b'\n';
 
-/// Ids of the host that are a pod's own.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Users {
-    /// Where their namespace is mounted, and is made if it is not; a file, whose folder is there.
-    pub path: PathBuf,
-    /// Who is root there.
-    pub first: u32,
-    /// How many there are.
-    pub count: u32,
-}
-
 /// Namespaces that belong to a pod's users, for as long as this is held or something else holds them.
 #[derive(Debug)]
 pub struct Held(Option<Child>);
 
-impl Users {
+/// Operations on the user namespace that [`Users`] describes.
+pub(crate) trait UserNamespace {
     /// Makes their namespace, if it is not there. Blocking.
-    pub(crate) fn make(&self, program: &Path) -> io::Result<()> {
+    fn make(&self, program: &Path) -> io::Result<()>;
+
+    /// Makes namespaces that belong to them. Blocking.
+    fn hold(&self, program: &Path) -> io::Result<Held>;
+
+    /// Makes a folder or file of the host seen at `to` as these users are to see it: who is 0 there is their root, in both
+    /// directions. What others mounted below it keeps its owners. Blocking.
+    fn show(&self, from: &Path, to: &Path) -> io::Result<()>;
+}
+
+impl UserNamespace for Users {
+    fn make(&self, program: &Path) -> io::Result<()> {
         if statfs(&self.path).is_ok_and(|found| found.filesystem_type() == NSFS_MAGIC) {
             return Ok(());
         }
@@ -62,15 +64,12 @@ impl Users {
         Ok(mount(Some(&held.namespace("user")), &self.path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
     }
 
-    /// Makes namespaces that belong to them. Blocking.
-    pub(crate) fn hold(&self, program: &Path) -> io::Result<Held> {
+    fn hold(&self, program: &Path) -> io::Result<Held> {
         self.make(program)?;
         Held::start(program, Some(&self.path))
     }
 
-    /// Makes a folder or file of the host seen at `to` as these users are to see it: who is 0 there is their root, in both
-    /// directions. What others mounted below it keeps its owners. Blocking.
-    pub(crate) fn show(&self, from: &Path, to: &Path) -> io::Result<()> {
+    fn show(&self, from: &Path, to: &Path) -> io::Result<()> {
         let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
         let tree = open_tree(CWD, from, flags)?;
         let mapped = mount_setattr_idmap(tree.as_fd(), File::open(&self.path)?);

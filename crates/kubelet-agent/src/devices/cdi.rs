@@ -111,7 +111,7 @@ fn read(folder: &Path) -> Vec<File> {
 
 fn apply(edits: &Edits, spec: &mut ContainerSpec) {
     let env = edits.env.iter().filter_map(|one| one.split_once('='));
-    spec.env.extend(env.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    spec.env.0.extend(env.map(|(name, value)| (name.to_owned(), value.to_owned())));
     spec.devices.extend(edits.device_nodes.iter().map(|one| HostDevice {
         source: one.host_path.clone().unwrap_or_else(|| one.path.clone()),
         target: one.path.clone(),
@@ -162,7 +162,7 @@ mod tests {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let mut spec = ContainerSpec::default();
         equip(&names(&["example.com/gpu=0", "example.com/gpu=1"]), &folders, &mut spec).unwrap();
-        assert_eq!(spec.env, [("DRIVER".to_owned(), "5".to_owned())]);
+        assert_eq!(spec.env.0, [("DRIVER".to_owned(), "5".to_owned())]);
         let device = |source: &str, target: &str, access: &str| HostDevice {
             source: source.into(),
             target: target.into(),

@@ -159,8 +159,8 @@ fn equip(gear: Gear, spec: &mut ContainerSpec) -> Result<(), String> {
     let mut env: Vec<(String, String)> = gear.env.into_iter().collect();
     env.sort();
     // What the pod itself says counts more.
-    env.retain(|(name, _)| !spec.env.iter().any(|(own, _)| own == name));
-    spec.env.extend(env);
+    env.retain(|(name, _)| !spec.env.0.iter().any(|(own, _)| own == name));
+    spec.env.0.extend(env);
     let mounts = gear.mounts.into_iter().map(|one| Mount {
         source: one.source.into(),
         target: one.target.into(),

@@ -6,7 +6,6 @@ use kubelet::step::Outcome;
 use kubelet::volume::{IMAGES, Source, Volume, VolumeSet};
 
 use super::{Failure, Steps};
-use crate::convert;
 use crate::volumes::mounts::{blocking, is_mounted};
 
 impl Steps<'_> {
@@ -49,7 +48,7 @@ impl Steps<'_> {
             return Ok(false);
         };
         let has = self.credentials(secrets, reference).await;
-        Ok(self.kubelet.pulled.is_lent(reference, &convert::image(image), &has))
+        Ok(self.kubelet.pulled.is_lent(reference, &image.into(), &has))
     }
 
     /// The runtime keeps what is shown until it is told otherwise.

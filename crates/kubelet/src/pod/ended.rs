@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use container_types::SandboxId;
+
 use super::{
     launch::log_path,
     run::Run,
@@ -46,7 +48,7 @@ pub(super) fn prune(run: &mut Run<'_>) {
         run.lane(LaneKey::Ended(view.name().to_owned()), steps);
     }
     let newest = run.sandbox().map(|one| one.attempt);
-    let empty = |id: &str| !run.input.observed.containers.iter().any(|one| one.sandbox == id);
+    let empty = |id: &SandboxId| !run.input.observed.containers.iter().any(|one| one.sandbox == *id);
     let old = run.input.observed.sandboxes.iter().filter(|one| Some(one.attempt) < newest && empty(&one.id));
     let steps: Vec<Step> = old.map(|one| Step::RemoveSandbox { id: one.id.clone() }).collect();
     if !run.in_flight(&LaneKey::Pod) {

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
+use container_types::{ContainerId, ContainerSpec, Seccomp};
+
 use super::{
     restart,
     results::{start_of, tell_present},
@@ -15,7 +17,6 @@ use crate::{
     model::{Container, Kind},
     observed::{Image, Reference, Sandbox},
     probe, resources, security,
-    spec::{ContainerSpec, Seccomp},
     step::{Hook, LaneKey, Outcome, Prepare, Step, Target},
     text::{expand, later, seconds},
     volume,
@@ -221,14 +222,15 @@ fn configure(
         working_dir: Some(PathBuf::from(&container.working_dir)).filter(|dir| !dir.as_os_str().is_empty()),
         mounts: mounts.mounts,
         devices: mounts.devices,
+        hooks: Vec::new(),
         resources: resources::bounds(pod, container, node.memory_bytes, node.pids_max),
         security,
         beside,
         tty: container.tty,
         stdin: container.stdin,
         stdin_once: container.stdin_once,
-        log_path: log_path(run, &container.name, attempt),
-        log_limits: node.config.container_logs,
+        log_path: Some(log_path(run, &container.name, attempt)),
+        log_limits: Some((node.config.container_logs.bytes_max, node.config.container_logs.files_max)),
         labels: labels(view),
         env,
     };
@@ -236,7 +238,7 @@ fn configure(
 }
 
 /// Whose processes an ephemeral container is to see; the words are upstream's.
-fn beside(run: &Run<'_>, container: &Container) -> Result<Option<String>, String> {
+fn beside(run: &Run<'_>, container: &Container) -> Result<Option<ContainerId>, String> {
     let target = container.target_container_name.as_str();
     let of_name = run.input.observed.containers.iter().filter(|one| one.name == target);
     match of_name.max_by_key(|one| one.attempt) {

@@ -43,7 +43,8 @@ pub(super) fn advance(run: &mut Run<'_>) {
     // No container may have more than its pod: that has no bounds while they change.
     let group = resources::cgroup_parent(&run.input.node.cgroup_root, run.input.pod);
     let bounds = resources::of_pod(run.input.pod);
-    let open = crate::spec::Resources { cpu_quota: None, cpu_period: None, memory_bytes_max: None, ..bounds.clone() };
+    let open =
+        container_types::Resources { cpu_quota: None, cpu_period: None, memory_bytes_max: None, ..bounds.clone() };
     let bound = |resources| Step::BoundPod { group: group.clone(), resources };
     run.lane(LaneKey::Resize, [bound(open)].into_iter().chain(steps).chain([bound(bounds)]).collect());
 }

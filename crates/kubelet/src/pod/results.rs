@@ -42,9 +42,9 @@ fn one(run: &mut Run<'_>, result: &StepResult) {
         Step::ReleaseClaims => {
             told(run, "teardown", "FailedKillPod", "error killing pod: unprepare dynamic resources: ", failure);
         }
-        Step::AttachNetwork | Step::RunSandbox(_) => {
+        Step::AttachNetwork | Step::RunSandbox { .. } => {
             not_begun(run, failure);
-            if let (Step::RunSandbox(spec), None) = (&result.step, failure)
+            if let (Step::RunSandbox { spec, .. }, None) = (&result.step, failure)
                 && spec.attempt > 0
             {
                 let text = "Pod sandbox changed, it will be killed and re-created.";

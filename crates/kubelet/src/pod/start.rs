@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use container_types::{Namespaces, PodRef, SandboxSpec};
+
 use super::{
     launch::{launch, pod_ips},
     run::Run,
@@ -15,7 +17,6 @@ use crate::{
     node::sysctls,
     observed::{ContainerState, Sandbox, Volumes},
     resources,
-    spec::{PodRef, SandboxSpec},
     step::{LaneKey, Step},
     volume::{self, Source, VolumeError, VolumeSet},
 };
@@ -106,7 +107,8 @@ fn prepare(run: &mut Run<'_>) {
     } else {
         let spec = sandbox_spec(run, run.history.sandboxes, network);
         let (group, resources) = (spec.cgroup_parent.clone(), spec.resources.clone());
-        steps.extend([Step::BoundPod { group, resources }, Step::RunSandbox(spec)]);
+        let runtime_class = pod.spec.runtime_class_name.clone();
+        steps.extend([Step::BoundPod { group, resources }, Step::RunSandbox { spec: Box::new(spec), runtime_class }]);
     }
     run.lane(LaneKey::Pod, steps);
 }
@@ -124,11 +126,14 @@ fn sandbox_spec(run: &Run<'_>, attempt: u32, network: Option<std::path::PathBuf>
         pod: PodRef { uid: meta.uid.clone(), namespace: meta.namespace.clone(), name: meta.name.clone() },
         attempt,
         hostname: volume::hostname(pod, node).0,
-        network: network.filter(|_| !pod.spec.host_network),
-        host_ipc: pod.spec.host_ipc,
-        host_pid: pod.spec.host_pid,
-        shared_pid: pod.spec.share_process_namespace,
-        runtime_class: pod.spec.runtime_class_name.clone(),
+        namespaces: Namespaces {
+            network: network.filter(|_| !pod.spec.host_network),
+            host_ipc: pod.spec.host_ipc,
+            host_pid: pod.spec.host_pid,
+            shared_pid: pod.spec.share_process_namespace,
+            users: None,
+        },
+        handler: String::new(),
         sysctls: usual_sysctls(pod).chain(asked).collect(),
         cgroup_parent: resources::cgroup_parent(&node.cgroup_root, pod),
         resources: resources::of_pod(pod),

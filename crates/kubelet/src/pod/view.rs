@@ -69,7 +69,7 @@ impl<'a> View<'a> {
             None if remembered.is_some_and(|one| one.attempts > since) => Now::Lost,
             None => Now::Absent,
             Some((_, ContainerState::Created)) => Now::Created,
-            Some((_, ContainerState::Running { started_at })) => Now::Running(*started_at),
+            Some((_, ContainerState::Running { started_at, .. })) => Now::Running(*started_at),
             Some((attempt, ContainerState::Exited(exit))) => {
                 let read = exit.message.is_some() || remembered.is_some_and(|one| one.messages.contains_key(&attempt));
                 if read { Now::Exited(exit) } else { Now::Reading(exit) }

@@ -9,7 +9,7 @@ use crate::{
     history::ContainerHistory,
     image,
     model::Kind,
-    observed::{Container, Exit},
+    observed::{Container, Exit, start_error},
     pod::{
         run::Run,
         view::{LOST, Now, UNSEEN, View},
@@ -132,7 +132,7 @@ fn waiting(run: &Run<'_>, reason: Option<&(String, String)>) -> Value {
 
 fn terminated(run: &Run<'_>, one: &Container, exit: &Exit) -> Value {
     let words = run.history.containers.get(&one.name).and_then(|known| known.messages.get(&one.attempt));
-    let message = exit.message.as_ref().or(words).filter(|text| !text.is_empty());
+    let message = exit.message.as_deref().map(start_error).or_else(|| words.cloned()).filter(|text| !text.is_empty());
     let reason = match exit.code {
         _ if exit.oom_killed => "OOMKilled",
         _ if exit.message.is_some() => "StartError",

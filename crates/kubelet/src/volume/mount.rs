@@ -3,6 +3,7 @@
 use std::path::{Component, Path, PathBuf};
 
 use api::gotext::quote;
+use container_types::{Environment, HostDevice, Mount, Propagation};
 
 use super::{
     hostname, hosts,
@@ -13,7 +14,6 @@ use crate::{
     env::Sources,
     model::{Container, Volume, VolumeMount},
     observed::NodeFacts,
-    spec::{Device, Environment, Mount, Propagation},
     step::Prepare,
     text::expand,
 };
@@ -33,7 +33,7 @@ pub struct Mounts {
     /// In the order of the spec; the small files last.
     pub mounts: Vec<Mount>,
     /// Volumes that are devices.
-    pub devices: Vec<Device>,
+    pub devices: Vec<HostDevice>,
     /// In order.
     pub prepare: Vec<Prepare>,
 }
@@ -63,7 +63,8 @@ pub fn mounts(
             return Err(format!("volume {} is no device", quote(&wanted.name)));
         }
         let target = wanted.device_path.clone().into();
-        all.devices.push(Device { source: place.path, target, read_only: place.read_only });
+        let access = if place.read_only { "r" } else { "rwm" }.to_owned();
+        all.devices.push(HostDevice { source: place.path, target, access });
     }
     let taken = |path: &str, all: &Mounts| all.mounts.iter().any(|mount| mount.target == Path::new(path));
     let dir = node.pods_dir.join(&pod.metadata.uid);
@@ -127,7 +128,10 @@ impl Mounts {
             source,
             target: wanted.mount_path.clone().into(),
             read_only: wanted.read_only || place.read_only,
-            image: volume.image.is_some(),
+            // An image volume is mounted noexec, and the runtime has already mapped its file owners for the pod.
+            no_exec: volume.image.is_some(),
+            owned: volume.image.is_some(),
+            options: Vec::new(),
             propagation: match wanted.mount_propagation.as_deref() {
                 Some("HostToContainer") => Propagation::FromHost,
                 Some("Bidirectional") => Propagation::Both,

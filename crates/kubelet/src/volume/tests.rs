@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
+use container_types::Environment;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -10,7 +11,6 @@ use crate::{
     env::Sources,
     model::Pod,
     observed::{NodeFacts, Observed, Reference, References, Token},
-    spec::Environment,
     step::Prepare,
 };
 

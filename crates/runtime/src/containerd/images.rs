@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use container_types::hex;
 use containerd_client::services::v1::{
     DeleteImageRequest, GetImageRequest, Image as Named, ListImagesRequest, ReadContentRequest, UpdateImageRequest,
     content_client::ContentClient, images_client::ImagesClient,
@@ -12,7 +13,7 @@ use sha2::{Digest, Sha256};
 use tonic::Code;
 
 use super::Containerd;
-use crate::{Image, ImageConfig, RuntimeError, archive::Manifest, ids::hex, labels};
+use crate::{Image, ImageConfig, RuntimeError, archive::Manifest, labels};
 
 /// Images whose configuration is remembered; past it all are read anew.
 const CACHE_IMAGES_MAX: usize = 1024;

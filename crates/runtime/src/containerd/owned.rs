@@ -19,7 +19,7 @@ use super::{Containerd, Record, sandbox::blocking};
 use crate::{
     ContainerId, ContainerRuntime, ContainerSpec, Features, RuntimeError, SandboxId, Users,
     labels::{self, Identity},
-    users::hide,
+    users::{UserNamespace, hide},
 };
 
 /// Where it is tried whether all this works, below our folder; and with whose ids.

@@ -55,6 +55,7 @@ pub(crate) fn filter(wanted: &Seccomp, capabilities: &[String], host: &Host) -> 
     match wanted {
         Seccomp::Unconfined => Ok(None),
         Seccomp::RuntimeDefault => Ok(host.has_seccomp().then(|| default(capabilities))),
+        Seccomp::Localhost(file) => Err(invalid(&file.to_string_lossy(), "the profile file was not loaded")),
         Seccomp::Profile { name, .. } if !host.has_seccomp() => Err(invalid(name, "seccomp is not supported")),
         Seccomp::Profile { name, text } => parse(text).map(Some).map_err(|why| invalid(name, why)),
     }

@@ -76,7 +76,7 @@ fn the_pod_replaces_what_the_image_says() {
     let spec = |command: &[&str], args: &[&str]| ContainerSpec {
         command: command.iter().map(|one| (*one).to_owned()).collect(),
         args: args.iter().map(|one| (*one).to_owned()).collect(),
-        env: vec![("A".into(), "2".into()), ("B".into(), "3".into())],
+        env: crate::Environment(vec![("A".into(), "2".into()), ("B".into(), "3".into())]),
         ..ContainerSpec::default()
     };
     check(&spec(&[], &[]), "/process/args", json!(["/entry", "arg"]));

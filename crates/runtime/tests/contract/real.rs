@@ -76,7 +76,7 @@ async fn containers_have_the_pods_namespaces_and_their_own_limits() {
     let script = "hostname; id -u; id -g; id -G; echo $FROM_IMAGE $FROM_POD; ulimit -n; echo err >&2; ls -d /dev/shm/*";
     let mut spec = with_log(&host, pod.spec("limits", &["/bin/sh", "-c", script]));
     spec.security.user = None;
-    spec.env = vec![("FROM_POD".into(), "too".into())];
+    spec.env.0 = vec![("FROM_POD".into(), "too".into())];
     spec.security.rlimits = vec![Rlimit { name: "RLIMIT_NOFILE".into(), soft: 512, hard: 1 << 30 }];
     spec.resources = Resources {
         cpu_shares: Some(512),

@@ -74,7 +74,7 @@ fn a_container_is_not_up_before_its_hook_has_ended() {
     history.containers.get_mut("a").unwrap().started_hook = None;
     let during = once(&world, &history, &[container_key("a")], &[]);
     assert_eq!(during.status.unwrap()["containerStatuses"][0]["state"]["waiting"]["reason"], "ContainerCreating");
-    let target = crate::step::Target { name: "a".into(), attempt: 0, id: Some("a-0".into()) };
+    let target = crate::step::Target { name: "a".into(), attempt: 0, id: Some("a-0".to_owned().into()) };
     let action = crate::step::HookAction::Sleep(Default::default());
     let step = Step::RunHook { target, hook: Hook::PostStart, action, timeout: None };
     let failed = of(&world, step, Outcome::Failed { message: "secret".into() });

@@ -155,7 +155,7 @@ impl World {
         self.observed.network = None;
         self.observed.sandboxes.iter_mut().for_each(|one| one.ready = false);
         for one in &mut self.observed.containers {
-            if let ContainerState::Running { started_at } = one.state {
+            if let ContainerState::Running { started_at, .. } = one.state {
                 one.state = ContainerState::Exited(Exit {
                     code: None,
                     oom_killed: false,
@@ -315,7 +315,7 @@ impl World {
 
     fn end_of(&self, one: &Container) -> Option<(Timestamp, i32)> {
         match (&one.state, (self.script)(&one.name, one.attempt)) {
-            (ContainerState::Running { started_at }, Act::End(after, code)) => {
+            (ContainerState::Running { started_at, .. }, Act::End(after, code)) => {
                 Some((later(*started_at, seconds(after)), code))
             }
             _ => None,
@@ -325,7 +325,7 @@ impl World {
     fn let_end(&mut self) {
         for at in 0..self.observed.containers.len() {
             let one = &self.observed.containers[at];
-            let (Some((end, code)), ContainerState::Running { started_at }) = (self.end_of(one), one.state.clone())
+            let (Some((end, code)), ContainerState::Running { started_at, .. }) = (self.end_of(one), one.state.clone())
             else {
                 continue;
             };

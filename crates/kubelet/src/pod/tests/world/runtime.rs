@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use container_types::{ContainerSpec, PodRef, SandboxId, SandboxSpec};
+
 use super::{Act, World};
 use crate::{
     Outcome, Step,
     env::file::{EnvFile, EnvFiles, FileText},
     observed::{Container, ContainerState, Exit, Image, Network, Sandbox, Token, Volumes},
     probe::Answer,
-    spec::{ContainerSpec, SandboxSpec},
     step::Target,
     text::{later, seconds},
     volume::{Content, Source, VolumeSet},
@@ -36,7 +37,7 @@ impl World {
                 let network = Network { namespace: "/netns/u".into(), addresses: vec![[10, 0, 0, 2].into()] };
                 self.observed.network = Some(network);
             }
-            Step::RunSandbox(spec) => self.run_sandbox(spec),
+            Step::RunSandbox { spec, .. } => self.run_sandbox(spec),
             Step::PullImage { reference, .. } => return self.pull(reference),
             Step::CreateContainer(spec) => self.create(spec),
             Step::StartContainer(target) => return self.start(target),
@@ -96,9 +97,16 @@ impl World {
     fn run_sandbox(&mut self, spec: &SandboxSpec) {
         assert!(self.observed.sandboxes.iter().all(|one| one.attempt != spec.attempt && !one.ready), "one at a time");
         let own = self.observed.network.as_ref().map(|network| network.namespace.clone());
-        assert_eq!(spec.network, own, "the network it was given");
-        let (id, attempt, created_at) = (format!("s{}", spec.attempt), spec.attempt, self.now);
-        self.observed.sandboxes.push(Sandbox { id, attempt, ready: true, created_at, labels: BTreeMap::new() });
+        assert_eq!(spec.namespaces.network, own, "the network it was given");
+        let (id, attempt, created_at) = (format!("s{}", spec.attempt).into(), spec.attempt, self.now);
+        self.observed.sandboxes.push(Sandbox {
+            id,
+            pod: spec.pod.clone(),
+            attempt,
+            ready: true,
+            created_at,
+            labels: BTreeMap::new(),
+        });
     }
 
     fn pull(&mut self, reference: &str) -> Outcome {
@@ -119,7 +127,8 @@ impl World {
             "it has ground to stand on"
         );
         self.observed.containers.push(Container {
-            id: format!("{}-{}", spec.name, spec.attempt),
+            id: format!("{}-{}", spec.name, spec.attempt).into(),
+            pod: PodRef::default(),
             sandbox: spec.sandbox.clone(),
             name: spec.name.clone(),
             attempt: spec.attempt,
@@ -142,7 +151,7 @@ impl World {
             one.state = ended(128, (now, now), Some(message.clone()));
             return Outcome::Failed { message };
         }
-        one.state = ContainerState::Running { started_at: now };
+        one.state = ContainerState::Running { started_at: now, pid: 1 };
         Outcome::Done
     }
 
@@ -153,16 +162,16 @@ impl World {
         }
         let (code, now) = (if deaf { 137 } else { 0 }, self.now);
         let one = self.container(target);
-        if let ContainerState::Running { started_at } = one.state {
+        if let ContainerState::Running { started_at, .. } = one.state {
             one.state = ended(code, (started_at, now), None);
         }
     }
 
-    fn stop_sandbox(&mut self, id: &str) {
+    fn stop_sandbox(&mut self, id: &SandboxId) {
         let now = self.now;
-        self.observed.sandboxes.iter_mut().filter(|one| one.id == id).for_each(|one| one.ready = false);
-        for one in self.observed.containers.iter_mut().filter(|one| one.sandbox == id) {
-            if let ContainerState::Running { started_at } = one.state {
+        self.observed.sandboxes.iter_mut().filter(|one| one.id == *id).for_each(|one| one.ready = false);
+        for one in self.observed.containers.iter_mut().filter(|one| one.sandbox == *id) {
+            if let ContainerState::Running { started_at, .. } = one.state {
                 one.state = ended(137, (started_at, now), None);
             }
         }

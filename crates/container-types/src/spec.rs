@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ContainerId, SandboxId, Users};
+use crate::{ContainerId, SandboxId};
 
 /// Which pod something belongs to. Kept with it, so that a restarted caller finds its pods by listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -32,6 +32,17 @@ pub struct Namespaces {
     /// Users of its own, to whom its network namespace belongs, too. `None`: the host's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users: Option<Users>,
+}
+
+/// Ids of the host that are a pod's own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Users {
+    /// Where their namespace is mounted, and is made if it is not; a file, whose folder is there.
+    pub path: PathBuf,
+    /// Who is root there.
+    pub first: u32,
+    /// How many there are.
+    pub count: u32,
 }
 
 /// The ground a pod's containers stand on: namespaces, host name, `/dev/shm`.
@@ -75,7 +86,7 @@ pub struct ContainerSpec {
     /// Replaces the image's command.
     pub args: Vec<String>,
     /// Added to the image's environment; a later one of the same name wins.
-    pub env: Vec<(String, String)>,
+    pub env: Environment,
     /// Replaces the image's working directory.
     pub working_dir: Option<PathBuf>,
     /// What of the host is seen inside.
@@ -102,6 +113,16 @@ pub struct ContainerSpec {
     pub log_limits: Option<(u64, usize)>,
     /// Further facts the caller wants back when listing. Keys and values together stay under 4 KiB.
     pub labels: BTreeMap<String, String>,
+}
+
+/// Names and values; `Debug` shows the names only, for values may be secret.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Environment(pub Vec<(String, String)>);
+
+impl std::fmt::Debug for Environment {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.0.iter().map(|(name, _)| name)).finish()
+    }
 }
 
 /// A folder or file of the host, seen in a container.
@@ -217,6 +238,10 @@ pub enum Seccomp {
     Unconfined,
     /// What ordinary programs need.
     RuntimeDefault,
+    /// As this file says; relative to the node's folder of profiles.
+    ///
+    /// The kubelet reads the file and replaces this variant with [`Self::Profile`] before it creates the container.
+    Localhost(PathBuf),
     /// As a file of the host says.
     Profile {
         /// What errors call it.

@@ -1,0 +1,18 @@
+//! Plain data types that describe sandboxes, containers and images.
+//!
+//! The `kubelet` crate plans with these types, and the `runtime` crate takes and returns them. They are in a separate
+//! crate because `kubelet` must not depend on tokio, containerd or any I/O.
+
+mod ids;
+pub mod log;
+mod spec;
+mod state;
+mod usage;
+
+pub use ids::{ContainerId, SandboxId, hex};
+pub use spec::{
+    ContainerSpec, Environment, ExecSpec, Hook, HostDevice, Mount, Namespaces, PodRef, Propagation, Resources, Rlimit,
+    SandboxSpec, Seccomp, Security, User, Users,
+};
+pub use state::{Container, ContainerEvent, ContainerState, Exit, Features, Image, ImageConfig, Sandbox, Version};
+pub use usage::GroupUsage;

@@ -1,0 +1,12 @@
+//! The location of container log files.
+
+use std::path::{Path, PathBuf};
+
+use crate::PodRef;
+
+/// Where the output of one attempt of a container goes: `<root>/<namespace>_<name>_<uid>/<container>/<attempt>.log`.
+#[must_use]
+pub fn log_path(root: &Path, pod: &PodRef, container: &str, attempt: u32) -> PathBuf {
+    let folder = format!("{}_{}_{}", pod.namespace, pod.name, pod.uid);
+    root.join(folder).join(container).join(format!("{attempt}.log"))
+}
