@@ -3,6 +3,7 @@
 //! [`layers`] checks who may depend on whom, [`sources`] what files look like, [`paths`] the fields that
 //! are read. A rule is a row: what it finds, why it exists, what to do about it. Main type: [`Rule`].
 
+mod cycles;
 mod layers;
 mod paths;
 mod sources;
@@ -20,6 +21,7 @@ const PURE: &[&str] = &[
     "membership",
     "scheduler",
     "controllers",
+    "container-types",
     "kubelet",
     "network-policy",
     "promql",
@@ -48,7 +50,7 @@ struct Rule {
 pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     let sources = sources::read(&workspace.root)?;
     let mut refused = 0;
-    for rule in layers::RULES.iter().chain(sources::RULES).chain(paths::RULES) {
+    for rule in layers::RULES.iter().chain(sources::RULES).chain(paths::RULES).chain(cycles::RULES) {
         let found = (rule.find)(workspace, &sources);
         if found.is_empty() {
             continue;
