@@ -21,14 +21,15 @@ const GATES: &str = "gates: ";
 const LISTED: &str = "- Controllers: ";
 
 fn page() -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/compatibility.md");
-    fs::read_to_string(path).expect("docs/compatibility.md")
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api-coverage.md");
+    fs::read_to_string(path).expect("docs/reference/api-coverage.md")
 }
 
 /// The rows of the table, a cell each.
 fn rows() -> Vec<Vec<String>> {
     let page = page();
-    let rows = page.lines().filter(|line| line.starts_with("| ")).skip(1);
+    let with_next = page.lines().zip(page.lines().skip(1).chain([""]));
+    let rows = with_next.filter(|(line, next)| line.starts_with("| ") && !next.starts_with("|-")).map(|(line, _)| line);
     let cells = |row: &str| row.trim_matches('|').split('|').map(|cell| cell.trim().to_owned()).collect();
     rows.map(cells).collect()
 }

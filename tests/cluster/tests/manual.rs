@@ -36,7 +36,7 @@ struct Block {
 /// Blocks of commands that are to be run.
 fn blocks(page: &str) -> Result<Vec<Block>> {
     let (mut found, mut open, mut before) = (Vec::new(), None::<Block>, "");
-    for line in page.lines() {
+    for line in page.lines().map(str::trim_start) {
         match (line.strip_prefix("```"), &mut open) {
             (Some(_), Some(_)) => found.extend(open.take().filter(|block| ["sh", "console"].contains(&&*block.kind))),
             (Some(kind), None) => {
@@ -56,12 +56,22 @@ fn blocks(page: &str) -> Result<Vec<Block>> {
 /// README.md and all of docs/ that has commands.
 fn pages() -> Result<Vec<(String, Vec<Block>)>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let mut files: Vec<PathBuf> = fs::read_dir(root.join("docs"))?.flatten().map(|entry| entry.path()).collect();
+    let (mut files, mut directories) = (Vec::new(), vec![root.join("docs")]);
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory)? {
+            let path = entry?.path();
+            if !path.is_dir() {
+                files.push(path);
+            } else if !path.ends_with("docs/adr") && !path.ends_with("docs/internals") {
+                directories.push(path);
+            }
+        }
+    }
     files.retain(|file| file.extension().is_some_and(|ending| ending == "md"));
     files.push(root.join("README.md"));
     files.sort();
     let read = |file: &PathBuf| {
-        let name = file.file_name().context("a name")?.to_string_lossy().into_owned();
+        let name = file.strip_prefix(&root)?.to_string_lossy().into_owned();
         let blocks = blocks(&fs::read_to_string(file)?).with_context(|| name.clone())?;
         Ok((name, blocks))
     };

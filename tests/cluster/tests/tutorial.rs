@@ -120,8 +120,8 @@ fn explain(kubectl: &Kubectl) -> Result<()> {
 
 /// The commands of `docs/compatibility.md`, each with its state.
 fn told() -> Vec<(String, String)> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/compatibility.md");
-    let text = fs::read_to_string(path).expect("docs/compatibility.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api-coverage.md");
+    let text = fs::read_to_string(path).expect("docs/reference/api-coverage.md");
     let rows = text.lines().filter_map(|line| line.strip_prefix("| `kubectl "));
     rows.filter_map(|row| row.split_once("` | ")).map(|(one, two)| (one.into(), two.into())).collect()
 }
