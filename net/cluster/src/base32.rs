@@ -1,28 +1,19 @@
 //! Base32 in lower case without padding (RFC 4648 §6): what a token spells its bytes in.
 //! Strict: each byte string has exactly one spelling.
 
-const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
+use std::sync::LazyLock;
+
+use data_encoding::{Encoding, Specification};
+
+static BASE32: LazyLock<Encoding> = LazyLock::new(|| {
+    let mut specification = Specification::new();
+    specification.symbols.push_str("abcdefghijklmnopqrstuvwxyz234567");
+    specification.encoding().expect("the alphabet has 32 distinct symbols")
+});
 
 /// Spells bytes, 8 letters for 5 bytes.
 pub(crate) fn encode(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(5) * 8);
-    let (mut buffer, mut bits) = (0u32, 0);
-    for byte in bytes {
-        buffer = buffer << 8 | u32::from(*byte);
-        bits += 8;
-        while bits >= 5 {
-            bits -= 5;
-            text.push(letter(buffer >> bits));
-        }
-    }
-    if bits > 0 {
-        text.push(letter(buffer << (5 - bits)));
-    }
-    text
-}
-
-fn letter(value: u32) -> char {
-    char::from(ALPHABET[(value & 31) as usize])
+    BASE32.encode(bytes)
 }
 
 /// Reads exactly `N` bytes; `None` for a wrong length, a foreign letter or a second spelling.
@@ -30,20 +21,7 @@ pub(crate) fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
     if text.len() != (N * 8).div_ceil(5) {
         return None;
     }
-    let mut bytes = [0; N];
-    let (mut buffer, mut bits, mut filled) = (0u32, 0, 0);
-    for letter in text.bytes() {
-        let value = ALPHABET.iter().position(|known| *known == letter)?;
-        buffer = buffer << 5 | value as u32;
-        bits += 5;
-        if bits >= 8 {
-            bits -= 8;
-            *bytes.get_mut(filled)? = (buffer >> bits) as u8;
-            filled += 1;
-        }
-    }
-    let rest = buffer & ((1 << bits) - 1);
-    (filled == N && rest == 0).then_some(bytes)
+    BASE32.decode(text.as_bytes()).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

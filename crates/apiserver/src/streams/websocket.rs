@@ -4,8 +4,12 @@
 use std::{io, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tungstenite::protocol::frame::{
+    FrameHeader,
+    coding::{Control, Data, OpCode},
+};
 
 /// Bytes of one message: clients send some 32 KiB at once.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -16,15 +20,8 @@ const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// How long a client may take to say goodbye.
 pub(super) const GOODBYE_TIMEOUT: Duration = Duration::from_secs(5);
 
-const CONTINUATION: u8 = 0;
-const TEXT: u8 = 1;
-const BINARY: u8 = 2;
-const CLOSE: u8 = 8;
-const PING: u8 = 9;
-const PONG: u8 = 10;
-
-/// The last frame of a message.
-const FIN: u8 = 0x80;
+/// The possible sizes of a masked frame header: with a 7-bit, a 16-bit and a 64-bit payload length.
+const HEADER_SIZES: [usize; 3] = [6, 8, 14];
 
 /// Status of a close that ends what was begun: anything else fails the client's command.
 pub(super) const NORMAL: u16 = 1000;
@@ -64,13 +61,14 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
                 read => read.map(|_| ())?,
             }
-            let payload = self.payload(head[1]).await?;
-            match (head[0] & 0x0f, head[0] & FIN != 0) {
-                (CLOSE, _) => return Ok(None),
-                (PING, _) => return Ok(Some(Message::Ping(payload))),
-                (PONG, _) => {}
-                (TEXT | BINARY, true) => return Ok(Some(Message::Data(payload))),
-                (TEXT | BINARY | CONTINUATION, fin) => {
+            let (header, length) = self.header(head).await?;
+            let payload = self.payload(length, header.mask.unwrap_or_default()).await?;
+            match (header.opcode, header.is_final) {
+                (OpCode::Control(Control::Close), _) => return Ok(None),
+                (OpCode::Control(Control::Ping), _) => return Ok(Some(Message::Ping(payload))),
+                (OpCode::Control(_), _) => {}
+                (OpCode::Data(Data::Text | Data::Binary), true) => return Ok(Some(Message::Data(payload))),
+                (OpCode::Data(_), fin) => {
                     if self.begun.len() + payload.len() > MESSAGE_BYTES_MAX {
                         return Err(too_large());
                     }
@@ -79,24 +77,32 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                         return Ok(Some(Message::Data(self.begun.split().freeze())));
                     }
                 }
-                (other, _) => return Err(invalid(format!("a frame of kind {other}"))),
             }
         }
     }
 
-    async fn payload(&mut self, length: u8) -> io::Result<Bytes> {
-        if length & 0x80 == 0 {
+    /// Reads the rest of the frame header that begins with `start`. Returns it with the payload length.
+    async fn header(&mut self, start: [u8; 2]) -> io::Result<(FrameHeader, u64)> {
+        // An unmasked header is shorter, so waiting for the rest of it could block.
+        if start[1] & 0x80 == 0 {
             return Err(invalid("a client's frame without a mask".to_owned()));
         }
-        let length = match length & 0x7f {
-            126 => self.from.read_u16().await?.into(),
-            127 => self.from.read_u64().await?,
-            short => short.into(),
-        };
+        let (mut bytes, mut filled) = ([0; HEADER_SIZES[2]], start.len());
+        bytes[..filled].copy_from_slice(&start);
+        for size in HEADER_SIZES {
+            self.from.read_exact(&mut bytes[filled..size]).await?;
+            filled = size;
+            let parsed = FrameHeader::parse(&mut io::Cursor::new(&bytes[..filled]));
+            if let Some(header) = parsed.map_err(|error| invalid(error.to_string()))? {
+                return Ok(header);
+            }
+        }
+        Err(invalid("incomplete WebSocket frame header".to_owned()))
+    }
+
+    async fn payload(&mut self, length: u64, mask: [u8; 4]) -> io::Result<Bytes> {
         let length =
             usize::try_from(length).ok().filter(|length| *length <= MESSAGE_BYTES_MAX).ok_or_else(too_large)?;
-        let mut mask = [0; 4];
-        self.from.read_exact(&mut mask).await?;
         let mut payload = BytesMut::zeroed(length);
         self.from.read_exact(&mut payload).await?;
         payload.iter_mut().zip(mask.iter().cycle()).for_each(|(byte, mask)| *byte ^= mask);
@@ -110,11 +116,11 @@ pub(super) struct Writer<W>(pub(super) W);
 impl<W: AsyncWrite + Unpin> Writer<W> {
     /// Bytes; of two parts, so that a channel's number costs no copy.
     pub(super) async fn binary(&mut self, first: &[u8], rest: &[u8]) -> io::Result<()> {
-        self.frame(BINARY, first, rest).await
+        self.frame(OpCode::Data(Data::Binary), first, rest).await
     }
 
     pub(super) async fn text(&mut self, text: &str) -> io::Result<()> {
-        self.frame(TEXT, text.as_bytes(), &[]).await
+        self.frame(OpCode::Data(Data::Text), text.as_bytes(), &[]).await
     }
 
     /// Bytes of a numbered channel. Where the client knows text only, the number is a character and the bytes are base64.
@@ -127,28 +133,18 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     }
 
     pub(super) async fn pong(&mut self, payload: &[u8]) -> io::Result<()> {
-        self.frame(PONG, payload, &[]).await
+        self.frame(OpCode::Control(Control::Pong), payload, &[]).await
     }
 
     pub(super) async fn close(&mut self, status: u16) -> io::Result<()> {
-        self.frame(CLOSE, &status.to_be_bytes(), &[]).await
+        self.frame(OpCode::Control(Control::Close), &status.to_be_bytes(), &[]).await
     }
 
-    async fn frame(&mut self, kind: u8, first: &[u8], rest: &[u8]) -> io::Result<()> {
+    async fn frame(&mut self, opcode: OpCode, first: &[u8], rest: &[u8]) -> io::Result<()> {
         let length = first.len() + rest.len();
-        let mut frame = BytesMut::with_capacity(length + 10);
-        frame.put_u8(FIN | kind);
-        match length {
-            0..=125 => frame.put_u8(length as u8),
-            126..=0xffff => {
-                frame.put_u8(126);
-                frame.put_u16(length as u16);
-            }
-            _ => {
-                frame.put_u8(127);
-                frame.put_u64(length as u64);
-            }
-        }
+        let header = FrameHeader { opcode, is_final: true, ..FrameHeader::default() };
+        let mut frame = Vec::with_capacity(header.len(length as u64) + length);
+        header.format(length as u64, &mut frame).map_err(io::Error::other)?;
         frame.extend_from_slice(first);
         frame.extend_from_slice(rest);
         self.0.write_all(&frame).await?;
@@ -210,6 +206,21 @@ mod tests {
         check(&[masked(0x83, b"a")], &[], true).await;
         let huge = [&[0x82, 0xff][..], &u64::MAX.to_be_bytes()].concat();
         check(&[huge], &[], true).await;
+    }
+
+    #[tokio::test]
+    async fn reads_extended_lengths_up_to_the_limit() {
+        let frame = |length: usize| {
+            let (mut frame, opcode) = (Vec::new(), OpCode::Data(Data::Binary));
+            let header = FrameHeader { opcode, mask: Some([7; 4]), ..FrameHeader::default() };
+            header.format(length as u64, &mut frame).expect("writes to memory");
+            frame.resize(frame.len() + length, 7);
+            frame
+        };
+        for length in [125, 126, 0xffff, 0x10000, MESSAGE_BYTES_MAX] {
+            check(&[frame(length)], &[Message::Data(vec![0; length].into())], false).await;
+        }
+        check(&[frame(MESSAGE_BYTES_MAX + 1)], &[], true).await;
     }
 
     #[tokio::test]
