@@ -1,17 +1,19 @@
-# One Mesh node, with the containerd that runs its pods.
+# An image with one Mesh node and containerd.
 #
-#   docker build -t mesh .                                    builds the binary in a Rust image: minutes
+# Build from source, which takes several minutes:
 #
-# With the binary at hand, also where no registry is:
+#   docker build -t mesh .
+#
+# Or use a prebuilt binary, which needs no Rust image:
 #
 #   cargo build --locked --release -p mesh && install -D target/release/mesh target/image/mesh
 #   docker build --build-arg BUILDER=debian:bookworm-slim -t mesh .
 #
-# and where even Debian's image is missing, it can be made from Debian's packages:
+# Without a registry, create the base image from Debian's packages:
 #
 #   debootstrap --variant=minbase bookworm base && tar -C base -c . | docker import - debian:bookworm-slim
 
-# The binary needs a C library no newer than that of the base.
+# The builder's glibc must be no newer than the base image's.
 ARG BASE=debian:bookworm-slim
 ARG BUILDER=rust:1.95-bookworm
 
@@ -28,7 +30,7 @@ COPY --from=build /mesh /usr/local/bin/mesh
 COPY packaging/docker/node.sh /usr/local/bin/node.sh
 COPY packaging/docker/containerd.toml /etc/containerd/config.toml
 
-# The node's identity, log and pods; containerd's layers, which cannot lie on the image's own.
+# The node's data, and containerd's layers, which cannot be stored on the container's own overlay filesystem.
 VOLUME ["/var/lib/mesh", "/var/lib/containerd"]
 EXPOSE 6443/tcp 7443/udp 7444/udp
 STOPSIGNAL SIGTERM

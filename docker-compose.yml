@@ -1,12 +1,17 @@
-# Five Mesh nodes as containers, on one machine with Docker:
+# Five Mesh nodes as containers on one machine:
 #
 #   docker compose up --build --wait
-#   docker compose exec node-1 mesh kubeconfig --server https://127.0.0.1:6443 > kubeconfig
+#   docker compose exec -T node-1 mesh kubeconfig --server https://127.0.0.1:6443 > kubeconfig
 #   kubectl --kubeconfig kubeconfig get nodes
 #
-# Every node serves the API: 127.0.0.1:6443 is node-1, :6444 node-2, and so on. Kill any of them and go on with another.
-# `mesh chaos kill|pause|partition|loss|delay|bandwidth|slow-disk|clock node-2 --compose PROJECT` breaks one as root, `mesh chaos heal` mends; the project is
-# named after this folder. `docker compose down --volumes` removes every trace.
+# Every node serves the API: node-1 at 127.0.0.1:6443, node-2 at 127.0.0.1:6444, and so on. You can kill any of them.
+#
+# To inject a fault, run as root:
+#
+#   mesh chaos kill|pause|partition|loss|delay|bandwidth|slow-disk|clock node-2 --compose PROJECT
+#
+# PROJECT is the name of this directory. `mesh chaos heal` removes the faults, and `docker compose down --volumes` deletes
+# the cluster.
 
 x-node: &node
   image: mesh
@@ -15,14 +20,14 @@ x-node: &node
     args:
       BASE: ${BASE:-debian:bookworm-slim}
       BUILDER: ${BUILDER:-rust:1.95-bookworm}
-  # What `privileged` would give, without the one right that some hosts do not have themselves.
+  # Like `privileged`, but without SYS_RESOURCE, which some hosts cannot grant.
   cap_add: [ALL]
   cap_drop: [SYS_RESOURCE]
   security_opt: [seccomp=unconfined, apparmor=unconfined]
   devices: [/dev/net/tun]
-  # What a reboot ends.
+  # Runtime state must not survive a restart.
   tmpfs: ["/run:exec"]
-  # `mesh chaos` may break these: they are nobody's real nodes.
+  # Marks these as test nodes, so that `mesh chaos` may inject faults.
   labels: {mesh.chaos: allowed}
   restart: unless-stopped
   stop_grace_period: 30s

@@ -1,4 +1,4 @@
-# A Deployment that has up to three pods while they compute, and the HorizontalPodAutoscaler that sees to it.
+# A Deployment, and a HorizontalPodAutoscaler that scales it to at most three pods by CPU usage.
 apiVersion: v1
 kind: Namespace
 metadata: { name: autoscale }
@@ -14,7 +14,7 @@ spec:
       containers:
         - name: web
           image: busybox:1.36
-          # Computes as long as the file is there.
+          # Uses CPU while the file exists.
           command: [sh, -c, "trap exit TERM; while :; do [ -e /tmp/busy ] || sleep 1; done"]
           resources: { requests: { cpu: 100m } }
 ---

@@ -1,4 +1,4 @@
-# A ConfigMap and a Secret, and a pod that has both in its environment and as files.
+# A ConfigMap, a Secret, and a pod that reads both as environment variables and as files.
 apiVersion: v1
 kind: Namespace
 metadata: { name: config }

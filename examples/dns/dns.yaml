@@ -1,4 +1,4 @@
-# A pod that sleeps, and Services to ask for by name.
+# An idle client pod, and Services for it to resolve.
 apiVersion: v1
 kind: Namespace
 metadata: { name: dns }

@@ -1,4 +1,4 @@
-# Three pods of the example app behind one Service. What it shows: docs in README.md.
+# Three replicas of the example app behind a Service. See README.md.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,4 +1,4 @@
-# A site that is reached from outside: at port 80 of every node, by its name.
+# A site exposed by host name on port 80 of every node.
 apiVersion: v1
 kind: Namespace
 metadata: { name: ingress }

@@ -1,4 +1,4 @@
-# Two servers and a client. The Service leads to pods that are labelled serving=yes.
+# Two servers and a client. The Service selects pods with the label serving=yes.
 apiVersion: v1
 kind: Namespace
 metadata: { name: labels }

@@ -1,4 +1,4 @@
-# A server that has an address of its own outside of the cluster.
+# A server exposed through a LoadBalancer Service.
 apiVersion: v1
 kind: Namespace
 metadata: { name: load-balancer }

@@ -1,4 +1,4 @@
-# A server that is reached from outside of the cluster, by a port of any node.
+# A server exposed on a port of every node.
 apiVersion: v1
 kind: Namespace
 metadata: { name: node-port }

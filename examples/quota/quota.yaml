@@ -1,4 +1,4 @@
-# A namespace in which two pods fit, and what a container gets that does not say what it needs.
+# A namespace with a quota of two pods, and default requests and limits for its containers.
 apiVersion: v1
 kind: Namespace
 metadata: { name: quota }

@@ -1,4 +1,4 @@
-# A ServiceAccount that may read ConfigMaps of one namespace, and nothing else.
+# A ServiceAccount that can only read ConfigMaps in one namespace.
 apiVersion: v1
 kind: Namespace
 metadata: { name: rbac }

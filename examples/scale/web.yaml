@@ -1,4 +1,4 @@
-# A server that is scaled, and a client that counts who answers.
+# A Deployment to scale, and a client that counts the responding pods.
 apiVersion: v1
 kind: Namespace
 metadata: { name: scale }

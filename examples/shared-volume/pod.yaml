@@ -1,4 +1,4 @@
-# Two containers with one folder between them.
+# Two containers that share an emptyDir volume.
 apiVersion: v1
 kind: Namespace
 metadata: { name: shared-volume }

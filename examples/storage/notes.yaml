@@ -1,4 +1,4 @@
-# A pod with a name and a folder of its own, which outlive each other.
+# A StatefulSet whose pod keeps its name and its volume when it is replaced.
 apiVersion: v1
 kind: Namespace
 metadata: { name: storage }
@@ -18,7 +18,7 @@ spec:
   serviceName: notes
   replicas: 1
   selector: { matchLabels: { app: notes } }
-  # The claims go with the set, and with them their volumes. By default they would stay.
+  # Delete the claims and their volumes with the StatefulSet. By default they are retained.
   persistentVolumeClaimRetentionPolicy: { whenDeleted: Delete }
   template:
     metadata: { labels: { app: notes } }

@@ -1,4 +1,4 @@
-# Three pods of two containers behind a Service.
+# Three pods with two containers each, behind a Service.
 apiVersion: v1
 kind: Namespace
 metadata: { name: web }
@@ -15,13 +15,13 @@ spec:
       containers:
         - name: server
           image: busybox:1.36
-          # A shell that is told to end does so at once; the first process of a container ignores what it has no trap for.
+          # PID 1 ignores signals that it has no handler for, so trap SIGTERM to exit promptly.
           command: [sh, -c, "trap exit TERM; mkdir /www; hostname > /www/index.html; httpd -f -p 8080 -h /www & wait"]
           ports: [{ name: http, containerPort: 8080 }]
           readinessProbe: { httpGet: { path: /, port: http }, periodSeconds: 1 }
         - name: neighbour
           image: busybox:1.36
-          # Containers of a pod share its network: the server is on localhost.
+          # Containers in a pod share a network namespace, so the server is on localhost.
           command: [sh, -c, "trap exit TERM; until wget -q -O - http://localhost:8080; do sleep 1; done; sleep 1000000 & wait"]
 ---
 apiVersion: v1

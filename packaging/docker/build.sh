@@ -1,5 +1,5 @@
 #!/bin/sh
-# Puts the binary at $1: the one that was built before (target/image/mesh), else a new one.
+# Installs the mesh binary at $1. Uses target/image/mesh if it exists, and otherwise builds it.
 set -eu
 if [ -f target/image/mesh ]; then
     install -m 0755 target/image/mesh "$1"

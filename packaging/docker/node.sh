@@ -1,16 +1,16 @@
 #!/bin/sh
-# One node in a container: containerd, then mesh, until the container is stopped.
+# Entry point of a node's container. Starts containerd and mesh, and runs until the container is stopped.
 #
-#   MESH_FOUND=yes       found the cluster where there is none yet, and leave lines for joiners in /join
-#   MESH_SEEDS=a:7443 …  members to join through, with the token in /join
+#   MESH_FOUND=yes          create the cluster, and publish a join token in /join
+#   MESH_SEEDS="a:7443 ..." join through these members, with the token in /join
 #
-# A node that is a member already goes on where it was, whatever these say.
+# A node that is already a member ignores both variables and resumes.
 set -eu
 
 token=/join/token
 data=/var/lib/mesh
 
-# Waits until a command succeeds; gives up after a minute.
+# Waits up to a minute for a command to succeed.
 await() {
     tries=0
     until "$@" > /dev/null 2>&1; do
@@ -20,7 +20,7 @@ await() {
     done
 }
 
-# A token for those who join, renewed well before it ends: the file appears whole or not at all.
+# Publishes a join token, and renews it well before it expires. The rename makes each update atomic.
 offer() {
     await mesh status
     while :; do
@@ -39,20 +39,20 @@ start() {
     await test -s $token
     MESH_TOKEN=$(cat $token)
     export MESH_TOKEN
-    # One name after the other, as they are told.
+    # MESH_SEEDS is unquoted so that it splits into one argument per address.
     # shellcheck disable=SC2086
-    exec mesh join ${MESH_SEEDS:?names the members to join through}
+    exec mesh join ${MESH_SEEDS:?set it to the addresses of members to join through}
 }
 
 umask 077
 mount --make-rshared /
-# Forwarding and proxy ARP of this container's own network; an engine leaves them read-only.
+# Container engines mount /proc/sys read-only, but Mesh must enable forwarding and proxy ARP in this network namespace.
 mount -o remount,bind,rw /proc/sys
 containerd &
 await ctr version
 start &
 node=$!
 trap 'kill -TERM $node' TERM INT
-# The first wait ends with the signal, the second with the node.
+# The signal interrupts the first wait. The second waits for the node to exit.
 wait $node || true
 wait $node

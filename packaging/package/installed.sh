@@ -1,5 +1,5 @@
-# After installing and after upgrading. Where mesh ran, it starts anew: containers, Services and names go on meanwhile, and the
-# data plane is replaced by the new one.
+# Runs after an install or upgrade. Restarts the node if it was running, which also replaces the data plane.
+# Containers, Services and DNS keep running.
 rm -f /var/lib/mesh-nodes/uninstall
 if [ -d /run/systemd/system ]; then
     systemctl restart systemd-modules-load.service systemd-sysctl.service || true

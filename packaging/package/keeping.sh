@@ -1,4 +1,4 @@
-# dpkg purges a package after its files are gone: the program that knows what a node leaves behind waits beside its data.
+# dpkg purges a package after deleting its files, so keep a copy of the binary for the purge script.
 if [ -e /var/lib/mesh ] || [ -e /run/mesh ]; then
     mkdir -p /var/lib/mesh-nodes
     ln -f /usr/bin/mesh /var/lib/mesh-nodes/uninstall 2> /dev/null || cp /usr/bin/mesh /var/lib/mesh-nodes/uninstall

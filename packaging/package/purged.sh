@@ -1,4 +1,4 @@
-# After purging: nothing of the node stays. What could not be removed is named, and hinders dpkg as little as a machine that is off.
+# Runs after a purge, and deletes all of the node's data. Failures are reported, but do not fail dpkg.
 if [ -x /var/lib/mesh-nodes/uninstall ]; then
     /var/lib/mesh-nodes/uninstall uninstall --yes || true
 fi
