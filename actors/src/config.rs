@@ -29,6 +29,7 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Folder for the log and its snapshots, on a disk of its own; unset, they lie in the data directory. They move with
     /// the setting when the node starts.
+    #[serde(rename = "raftDir")]
     pub log_dir: Option<PathBuf>,
     /// Control endpoint, UDP.
     pub listen: SocketAddr,
@@ -57,6 +58,7 @@ pub struct Config {
     /// Largest quorum: 1, 3 or 5.
     pub max_voters: usize,
     /// A voter silent for so many seconds is replaced by another member, while quorum holds. The leader's setting counts.
+    #[serde(rename = "voterFailureTimeout", with = "clock::duration::seconds")]
     pub voter_dead_seconds: u64,
     /// Whether this node runs pods, which needs root and containerd. Without, it serves the API and has no Node object.
     pub pods: bool,
@@ -189,8 +191,8 @@ impl Config {
             ),
             (
                 !VOTER_DEAD_SECONDS.contains(&self.voter_dead_seconds),
-                "voterDeadSeconds",
-                self.voter_dead_seconds.to_string(),
+                "voterFailureTimeout",
+                format!("{}s", self.voter_dead_seconds),
                 "give 2 to 86400: gossip needs about two seconds to notice a death",
             ),
             (
@@ -312,7 +314,7 @@ mod tests {
         check(|_| {}, None);
         check(|config| config.name = "Node_1".into(), Some("name"));
         check(|config| config.max_voters = 4, Some("maxVoters"));
-        check(|config| config.voter_dead_seconds = 0, Some("voterDeadSeconds"));
+        check(|config| config.voter_dead_seconds = 0, Some("voterFailureTimeout"));
         check(|config| config.voter = Some(VoterPreference::Barred), Some("voter"));
         check(|config| config.cloud_provider = "aws".into(), Some("cloudProvider"));
         check(|config| config.node_prefix = 8, Some("nodePrefix"));

@@ -191,31 +191,31 @@ const ROWS: &[Row] = &[
         value: |reading| reading.term,
     },
     Row {
-        name: "mesh_gossip_members_heard",
+        name: "mesh_gossip_members_reachable",
         help: "Other members that are heard",
         kind: MetricType::Gauge,
         value: |reading| reading.heard,
     },
     Row {
-        name: "mesh_gossip_silences",
+        name: "mesh_gossip_member_failures",
         help: "Members that fell silent",
         kind: MetricType::Counter,
         value: |reading| reading.silences,
     },
     Row {
-        name: "mesh_dataplane_peers_reached",
+        name: "mesh_dataplane_peers_reachable",
         help: "Other members whose pods are reached",
         kind: MetricType::Gauge,
         value: |reading| reading.reached,
     },
     Row {
-        name: "mesh_dataplane_withdrawals",
+        name: "mesh_dataplane_path_failures",
         help: "Paths that died: endpoints there left this node's Services, unless none or most would have",
         kind: MetricType::Counter,
         value: |reading| reading.paths_lost,
     },
     Row {
-        name: "mesh_consensus_differing_voters",
+        name: "mesh_consensus_inconsistent_voters",
         help: "Voters whose state differs from that of most; anything but 0 is an alarm",
         kind: MetricType::Gauge,
         value: |reading| reading.differing,
@@ -230,7 +230,7 @@ const LAG: (&str, &str) =
     ("mesh_consensus_lag_entries", "Entries that a member has not got yet, as its leader sees it");
 
 /// Who belongs, and who votes.
-const MEMBER: (&str, &str) = ("mesh_member_heard", "Whether a member is heard, by its part in the quorum");
+const MEMBER: (&str, &str) = ("mesh_member_reachable", "Whether a member is heard, by its part in the quorum");
 
 /// Who leads; nobody where it is missing.
 const LEADER: (&str, &str) = ("mesh_consensus_leader", "1 for the member that leads");
@@ -268,10 +268,12 @@ impl Collector for Told {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let reading = (self.0)();
         for row in ROWS {
-            let metric = encoder.encode_descriptor(row.name, row.help, None, row.kind)?;
-            match row.kind {
-                MetricType::Counter => ConstCounter::new((row.value)(&reading)).encode(metric)?,
-                _ => gauge((row.value)(&reading)).encode(metric)?,
+            for name in all_names(row.name) {
+                let metric = encoder.encode_descriptor(name, row.help, None, row.kind)?;
+                match row.kind {
+                    MetricType::Counter => ConstCounter::new((row.value)(&reading)).encode(metric)?,
+                    _ => gauge((row.value)(&reading)).encode(metric)?,
+                }
             }
         }
         let (name, help) = COMPUTED;
@@ -280,10 +282,12 @@ impl Collector for Told {
         for (name, help, of) in TIMES {
             of(&reading.timings).encode(encoder.encode_descriptor(name, help, None, MetricType::Histogram)?)?;
         }
-        let mut family = encoder.encode_descriptor(MEMBER.0, MEMBER.1, None, MetricType::Gauge)?;
-        for (member, role, heard) in &reading.members {
-            let labels = [("member", member.as_str()), ("role", part(*role))];
-            gauge((*heard).into()).encode(family.encode_family(&labels)?)?;
+        for name in all_names(MEMBER.0) {
+            let mut family = encoder.encode_descriptor(name, MEMBER.1, None, MetricType::Gauge)?;
+            for (member, role, heard) in &reading.members {
+                let labels = [("member", member.as_str()), ("role", part(*role))];
+                gauge((*heard).into()).encode(family.encode_family(&labels)?)?;
+            }
         }
         let mut family = encoder.encode_descriptor(LEADER.0, LEADER.1, None, MetricType::Gauge)?;
         if let Some(leader) = &reading.leader {
@@ -304,6 +308,22 @@ fn part(role: Role) -> &'static str {
         Role::Standby => "standby",
         Role::Voter => "voter",
     }
+}
+
+/// The current name of each renamed metric, and its name in 0.1.0. Both are exported.
+const RENAMED: &[(&str, &str)] = &[
+    ("mesh_member_reachable", "mesh_member_heard"),
+    ("mesh_gossip_members_reachable", "mesh_gossip_members_heard"),
+    ("mesh_gossip_member_failures", "mesh_gossip_silences"),
+    ("mesh_dataplane_peers_reachable", "mesh_dataplane_peers_reached"),
+    ("mesh_dataplane_path_failures", "mesh_dataplane_withdrawals"),
+    ("mesh_consensus_inconsistent_voters", "mesh_consensus_differing_voters"),
+];
+
+/// Returns a metric's name, followed by its former name if it has one.
+fn all_names(name: &str) -> impl Iterator<Item = &str> {
+    let former = RENAMED.iter().find(|(current, _)| *current == name).map(|(_, former)| *former);
+    std::iter::once(name).chain(former)
 }
 
 fn gauge(value: u64) -> ConstGauge<i64> {
@@ -355,16 +375,23 @@ mod tests {
             "etcd_server_quota_backend_bytes 10",
             "process_resident_memory_bytes 11",
             "mesh_consensus_term 7",
+            "mesh_gossip_members_reachable 2",
             "mesh_gossip_members_heard 2",
+            "mesh_gossip_member_failures_total 6",
             "mesh_gossip_silences_total 6",
+            "mesh_dataplane_peers_reachable 1",
             "mesh_dataplane_peers_reached 1",
+            "mesh_dataplane_path_failures_total 8",
             "mesh_dataplane_withdrawals_total 8",
+            "mesh_consensus_inconsistent_voters 1",
             "mesh_consensus_differing_voters 1",
             "process_cpu_seconds_total 2.5",
             "etcd_disk_wal_fsync_duration_seconds_count 0",
             "etcd_disk_backend_commit_duration_seconds_count 0",
             "etcd_server_apply_duration_seconds_count 0",
             "etcd_debugging_snap_save_total_duration_seconds_count 0",
+            r#"mesh_member_reachable{member="node-1",role="voter"} 1"#,
+            r#"mesh_member_reachable{member="node-4",role="worker"} 0"#,
             r#"mesh_member_heard{member="node-1",role="voter"} 1"#,
             r#"mesh_member_heard{member="node-4",role="worker"} 0"#,
             r#"mesh_consensus_leader{member="node-1"} 1"#,

@@ -3,6 +3,7 @@
 //! The clock runs with the machine's, and as far off as `mesh chaos clock` says ([`set_offset_millis`]); a new process starts with none.
 //! Agreement, liveness and limits go by `Instant`, which nobody can set; so does [`tick()`].
 
+pub mod duration;
 mod tick;
 
 use std::sync::Arc;

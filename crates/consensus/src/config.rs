@@ -21,29 +21,37 @@ const APPEND_ENTRIES: u64 = 1024;
 
 /// Timers and bounds. Timeouts are lower bounds: they grow with the measured round-trip and disk sync times.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default, rename_all = "camelCase")]
 pub struct Config {
     /// How often a leader shows itself while it is needed.
+    #[serde(rename = "heartbeatInterval", with = "clock::duration")]
     pub heartbeat: Duration,
     /// The longer one is the leader's lease: who hears it no more for so long campaigns, in turns of a fifth of the shorter one. With
     /// 150 and 300 ms: 330 ms after the last sign of life, and 360 ms. Where nobody is elected, the next try comes after a time
     /// drawn between the two. While nobody writes or reads, a leader is missed half a second later.
+    #[serde(with = "clock::duration::pair")]
     pub election_timeout: (Duration, Duration),
     /// How long a linearizable read looks for a quorum.
+    #[serde(with = "clock::duration")]
     pub read_timeout: Duration,
     /// How long a proposal looks for a leader and an answer, retries included.
+    #[serde(with = "clock::duration")]
     pub propose_timeout: Duration,
     /// How long a voter keeps its watches without a leader.
+    #[serde(rename = "leaderlessTimeout", with = "clock::duration")]
     pub leaderless_limit: Duration,
     /// Proposals of this node that may be under way; more wait. A bound on memory, far above what a disk needs in flight.
+    #[serde(rename = "maxProposalsInFlight")]
     pub proposals_in_flight: usize,
     /// A snapshot is made once the log has grown by this many entries...
     pub snapshot_entries: u64,
     /// ...or by this many bytes.
     pub snapshot_bytes: u64,
     /// Entries kept behind a snapshot, for followers that lag a little. More are kept while a follower needs them.
+    #[serde(rename = "retainedEntries")]
     pub entries_kept: u64,
     /// How long a follower that got all of a snapshot may take to have it on its disk: 1 GiB at 10 MB/s, with room.
+    #[serde(with = "clock::duration")]
     pub snapshot_timeout: Duration,
     /// Bytes of stored objects past which no more are taken (507). All of them are in the memory of each voter.
     pub state_limit_bytes: u64,

@@ -90,11 +90,33 @@ const HISTORY: Kept = Kept { age: DAY.saturating_mul(15), bytes: 512 << 20 };
 /// Half a million events, or more.
 const EVENTS: Kept = Kept { age: DAY.saturating_mul(15), bytes: 128 << 20 };
 
+/// The keys for a retention time and size: their 0.1.0 names, then their current names.
+type RetentionKeys = ([&'static str; 2], [&'static str; 2]);
+
+const LOG_RETENTION_KEYS: RetentionKeys = (["keptLogsAge", "keptLogsSize"], ["logRetentionTime", "logRetentionSize"]);
+const METRICS_RETENTION_KEYS: RetentionKeys =
+    (["historyAge", "historySize"], ["metricsRetentionTime", "metricsRetentionSize"]);
+const EVENT_RETENTION_KEYS: RetentionKeys =
+    (["keptEventsAge", "keptEventsSize"], ["eventRetentionTime", "eventRetentionSize"]);
+
 impl Kept {
     fn read(mut self, fields: &Value, [age, size]: [&str; 2], wrong: &mut Vec<String>) -> Self {
         read_duration(fields, age, &mut self.age, wrong);
         read_size(fields, size, &mut self.bytes, wrong);
         self
+    }
+
+    /// Reads the settings under their 0.1.0 names, then under their current names, which win. Reports any conflict.
+    fn read_renamed(self, fields: &Value, (former, current): RetentionKeys, errors: &mut Vec<String>) -> Self {
+        let before = self.read(fields, former, errors);
+        let after = before.read(fields, current, errors);
+        let changed = [before.age != after.age, before.bytes != after.bytes];
+        for ((old, new), changed) in former.into_iter().zip(current).zip(changed) {
+            if changed && !fields[old].is_null() {
+                errors.push(format!("{new} and its former name {old} have different values: remove {old}"));
+            }
+        }
+        after
     }
 }
 
@@ -292,9 +314,9 @@ impl Config {
             wrong.push(format!("crashLoopBackOff.maxContainerRestartPeriod: it is not between 1s and {CRASH_WAIT:?}"));
         }
         config.shutdown = Periods::read(&fields, &mut wrong);
-        config.logs = LOGS.read(&fields, ["keptLogsAge", "keptLogsSize"], &mut wrong);
-        config.history = HISTORY.read(&fields, ["historyAge", "historySize"], &mut wrong);
-        config.events = EVENTS.read(&fields, ["keptEventsAge", "keptEventsSize"], &mut wrong);
+        config.logs = LOGS.read_renamed(&fields, LOG_RETENTION_KEYS, &mut wrong);
+        config.history = HISTORY.read_renamed(&fields, METRICS_RETENTION_KEYS, &mut wrong);
+        config.events = EVENTS.read_renamed(&fields, EVENT_RETENTION_KEYS, &mut wrong);
         read_congestion(&fields, &mut config.congestion, &mut wrong);
         (config, wrong)
     }
@@ -316,6 +338,27 @@ mod tests {
         for (given, expect, faults) in rows {
             let (config, wrong) = Config::read(&format!("podCongestionControl: {given}"));
             assert_eq!((config.congestion.as_deref(), wrong.len()), (expect, faults), "{given}");
+        }
+    }
+
+    #[test]
+    fn retention_settings_accept_old_and_current_names() {
+        let cases = [
+            ("keptLogsAge", "logRetentionTime", "1h", "2h"),
+            ("keptLogsSize", "logRetentionSize", "1Gi", "2Gi"),
+            ("historyAge", "metricsRetentionTime", "1h", "2h"),
+            ("historySize", "metricsRetentionSize", "1Gi", "2Gi"),
+            ("keptEventsAge", "eventRetentionTime", "1h", "2h"),
+            ("keptEventsSize", "eventRetentionSize", "1Gi", "2Gi"),
+        ];
+        for (old, new, value, other) in cases {
+            let expected = Config::read(&format!("{new}: {value}"));
+            assert!(expected.0 != Config::default() && expected.1.is_empty(), "{new}");
+            assert_eq!(Config::read(&format!("{old}: {value}")), expected);
+            assert_eq!(Config::read(&format!("{old}: {value}\n{new}: {value}")), expected);
+            let (config, errors) = Config::read(&format!("{old}: {other}\n{new}: {value}"));
+            assert_eq!(config, expected.0);
+            assert!(errors.len() == 1 && errors[0].contains(old) && errors[0].contains(new), "{errors:?}");
         }
     }
 

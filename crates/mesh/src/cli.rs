@@ -176,8 +176,11 @@ pub(crate) enum Command {
         #[arg(long, hide = true)]
         takes_api: bool,
         /// How pods' packets travel to other nodes; for kernels and network cards that lose those that are joined
-        #[arg(long, env = "MESH_PODS_PACKETS", value_enum, default_value_t, value_name = "HOW")]
-        packets: crate::command::dataplane::Packets,
+        #[arg(long = "overlay-mode", env = "MESH_OVERLAY_MODE", value_enum, value_name = "MODE")]
+        packets: Option<crate::command::dataplane::Packets>,
+        /// The former name of --overlay-mode
+        #[arg(long = "packets", env = "MESH_PODS_PACKETS", value_enum, value_name = "MODE", hide = true)]
+        legacy_packets: Option<crate::command::dataplane::Packets>,
     },
     /// Remove a member that is gone for good: its id and key are refused for ever, its pods are freed
     Remove {
@@ -224,7 +227,7 @@ pub(crate) enum Command {
         /// What `mesh backup` wrote
         file: PathBuf,
         /// Make new authorities: kubeconfigs, ServiceAccount tokens and join tokens from before end, also in wrong hands
-        #[arg(long)]
+        #[arg(long = "rotate-ca", alias = "new-authorities", overrides_with = "new_authorities")]
         new_authorities: bool,
         /// How to print
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
@@ -438,8 +441,11 @@ pub(crate) struct NodeArgs {
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
     /// Folder on a disk of its own for the log [default: in the data directory]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long = "raft-dir", value_name = "DIR")]
     pub(crate) log_dir: Option<PathBuf>,
+    /// The former name of --raft-dir
+    #[arg(long = "log-dir", value_name = "DIR", hide = true)]
+    pub(crate) legacy_log_dir: Option<PathBuf>,
     /// Name of the node [default: the host's]
     #[arg(long)]
     pub(crate) name: Option<String>,

@@ -60,7 +60,9 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Chaos(chaos) => short()?.block_on(chaos::run(chaos)),
         Command::Down { output, here } => short()?.block_on(down::run(output, here)),
         Command::Dataplane { takes_api: true, .. } => Ok(()),
-        Command::Dataplane { here, by_node, packets, .. } => dataplane::run(here, by_node, packets),
+        Command::Dataplane { here, by_node, packets, legacy_packets, .. } => {
+            dataplane::run(here, by_node, dataplane::Packets::choose(packets, legacy_packets)?)
+        }
         Command::Remove { node, force, ask } => short()?.block_on(remove::run(node, force, &ask)),
         Command::Recover { yes_lose_data, ask } => recover::run(yes_lose_data, &ask),
         Command::Backup { command: Some(BackupCommand::Verify { file, output }), .. } => verify::run(&file, output),

@@ -9,6 +9,7 @@ use figment::providers::Serialized;
 use serde_json::{Map, Value, json};
 
 use crate::cli::NodeArgs;
+use crate::legacy;
 
 /// Largest configuration file, in bytes; hundreds of settings fit.
 const FILE_LIMIT: u64 = 1 << 20;
@@ -26,15 +27,19 @@ pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
         figment = figment.merge(Serialized::defaults(file));
     }
     // Other programs name variables MESH_ too (Kubernetes itself, for a Service of that name): only settings count.
-    for (name, default) in defaults.as_object().into_iter().flatten() {
+    let current = defaults.as_object().into_iter().flatten().map(|(name, default)| (name.as_str(), default));
+    let former = legacy::settings::TOP_LEVEL.iter().map(|(name, ..)| (*name, &Value::Null));
+    let mut environment = json!({});
+    for (name, default) in current.chain(former) {
         let variable = variable(name);
         if let Ok(text) = std::env::var(&variable) {
             // YAML, as in the file; where a text is wanted, the text itself.
             let value = if default.is_string() { Ok(Value::String(text)) } else { serde_saphyr::from_str(&text) };
-            figment = figment.merge((name.as_str(), value.with_context(|| variable)?));
+            environment[name] = value.with_context(|| variable)?;
         }
     }
-    let figment = figment.merge(Serialized::defaults(flags(args)));
+    legacy::settings::translate(&mut environment, variable)?;
+    let figment = figment.merge(Serialized::defaults(environment)).merge(Serialized::defaults(flags(args)?));
     let config: Config = figment.extract().map_err(|error| words(&figment, &error))?;
     config.check()?;
     Ok(config)
@@ -48,8 +53,9 @@ fn read(path: &Path) -> Result<Value> {
     if text.trim().is_empty() {
         return Ok(json!({}));
     }
-    let value: Value = serde_saphyr::from_str(&text)?;
+    let mut value: Value = serde_saphyr::from_str(&text)?;
     anyhow::ensure!(value.is_object(), "not a mapping of settings");
+    legacy::settings::translate(&mut value, str::to_owned)?;
     Ok(value)
 }
 
@@ -81,10 +87,10 @@ fn variable(setting: &str) -> String {
 }
 
 /// Only the flags that were given.
-fn flags(args: &NodeArgs) -> Value {
+fn flags(args: &NodeArgs) -> Result<Value> {
     let all = json!({
         "dataDir": args.data_dir,
-        "logDir": args.log_dir,
+        "raftDir": legacy::either(("--raft-dir", args.log_dir.as_ref()), ("--log-dir", args.legacy_log_dir.as_ref()))?,
         "name": args.name,
         "listen": args.listen,
         "apiListen": args.api_listen,
@@ -100,10 +106,10 @@ fn flags(args: &NodeArgs) -> Value {
         "chaosHooks": args.chaos_hooks,
     });
     let given = |all: Map<String, Value>| all.into_iter().filter(|(_, value)| !value.is_null()).collect::<Map<_, _>>();
-    match all {
+    Ok(match all {
         Value::Object(all) => Value::Object(given(all)),
         other => other,
-    }
+    })
 }
 
 #[cfg(test)]
@@ -111,10 +117,15 @@ mod tests {
     use super::*;
 
     fn load_with(file: &str, args: NodeArgs) -> Result<Config> {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("mesh.yaml");
-        std::fs::write(&path, file).unwrap();
-        load(&NodeArgs { config: Some(path), ..args })
+        let mut loaded = None;
+        // The jail's lock keeps out other tests that set `MESH_*` variables.
+        #[allow(clippy::result_large_err, reason = "the error type belongs to figment")]
+        figment::Jail::expect_with(|jail| {
+            jail.create_file("mesh.yaml", file)?;
+            loaded = Some(load(&NodeArgs { config: Some("mesh.yaml".into()), ..args }));
+            Ok(())
+        });
+        loaded.unwrap()
     }
 
     fn check_error(file: &str, part: &str) {

@@ -12,6 +12,7 @@ mod command;
 mod config;
 mod dev;
 mod kubeconfig;
+mod legacy;
 mod memory;
 mod places;
 mod telemetry;

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Chaos, Cut, Fault, Health, Kind, Way, same};
 use crate::dev::Part;
+use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::Output;
 
 /// Ends when somebody wants this command to.
@@ -198,7 +199,7 @@ fn line(episode: &Episode) -> String {
 
 fn tell(report: &Report, output: Output) -> Result<()> {
     if output == Output::Json {
-        println!("{}", serde_json::to_string_pretty(report)?);
+        println!("{}", serde_json::to_string_pretty(&with_both_names(report, fields::CHAOS_RUN)?)?);
     }
     if !report.survived {
         bail!("the cluster was not well within {WELL_LIMIT:?} of the last fault; again with --seed {}", report.seed);

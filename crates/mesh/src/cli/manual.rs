@@ -17,7 +17,7 @@ fn pages(path: &Path, found: &mut Vec<PathBuf>) {
     }
     for entry in fs::read_dir(path).expect("a folder").flatten() {
         // Why something was decided is history.
-        if entry.file_name() != "adr" {
+        if entry.file_name() != "adr" && entry.file_name() != "internals" {
             pages(&entry.path(), found);
         }
     }
@@ -27,7 +27,7 @@ fn pages(path: &Path, found: &mut Vec<PathBuf>) {
 fn commands(text: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut fenced = false;
-    for line in text.lines() {
+    for line in text.lines().map(str::trim_start) {
         if line.starts_with("```") {
             fenced = !fenced;
         } else if fenced {
@@ -49,7 +49,11 @@ fn wrong(root: &Command, line: &str) -> Option<String> {
     for word in line.split_whitespace().skip(1).map(|word| word.trim_matches(&['[', ']', ',', '.', '\''][..])) {
         let flag = word.split('=').next().unwrap_or_default();
         if let Some(name) = flag.strip_prefix("--").filter(|name| !name.is_empty()) {
-            let known = |one: &Command| one.get_arguments().any(|argument| argument.get_long() == Some(name));
+            let has_name = |argument: &clap::Arg| {
+                argument.get_long() == Some(name)
+                    || argument.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
+            };
+            let known = |one: &Command| one.get_arguments().any(has_name);
             let general = ["help", "version", "log"].contains(&name);
             if !general && !known(&command) && !all.iter().any(known) {
                 return Some(format!("{word} of {}", command.get_name()));

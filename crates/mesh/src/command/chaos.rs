@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use crate::chaos::flags::{ChaosCommand, Cluster, Where};
 use crate::chaos::storm::{self, interruption};
 use crate::chaos::{Chaos, Fault, Kind, Target, forwarder, same};
+use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::{Output, age, table};
 
 /// What is said where no fault is on.
@@ -49,9 +50,15 @@ async fn make(kind: Kind, at: Where) -> Result<()> {
     }
     let output = at.cluster.output;
     let Some((period, ends)) = ends else {
-        return output.tell(&fault, format_args!("{}: {} until `mesh chaos heal`", fault.node, fault.kind));
+        return output.tell(
+            &with_both_names(&fault, fields::CHAOS)?,
+            format_args!("{}: {} until `mesh chaos heal`", fault.node, fault.kind),
+        );
     };
-    output.tell(&fault, format_args!("{}: {} for {period:?}; Ctrl-C heals it now", fault.node, fault.kind))?;
+    output.tell(
+        &with_both_names(&fault, fields::CHAOS)?,
+        format_args!("{}: {} for {period:?}; Ctrl-C heals it now", fault.node, fault.kind),
+    )?;
     tokio::select! {
         () = sleep(period) => {}
         () = ends => {}
@@ -84,7 +91,7 @@ fn heal(chaos: &Chaos, node: Option<&str>, output: Output) -> Result<()> {
         [] => NOTHING.to_owned(),
         faults => faults.iter().map(healed).collect::<Vec<_>>().join("\n"),
     };
-    output.tell(&faults, words)
+    output.tell(&with_both_names(&faults, fields::CHAOS)?, words)
 }
 
 fn status(chaos: &Chaos, output: Output) -> Result<()> {
@@ -97,5 +104,5 @@ fn status(chaos: &Chaos, output: Output) -> Result<()> {
         let left = fault.until.map_or("`mesh chaos heal`".into(), |until| age(until - now));
         vec![fault.node.clone(), fault.kind.to_string(), age(now - fault.since), left]
     });
-    output.tell(&faults, table(&["NODE", "FAULT", "SINCE", "LASTS"], rows))
+    output.tell(&with_both_names(&faults, fields::CHAOS)?, table(&["NODE", "FAULT", "SINCE", "LASTS"], rows))
 }

@@ -10,6 +10,7 @@ use crate::check::facts::Facts;
 use crate::check::{Finding, State, pre, running};
 use crate::cli::NodeArgs;
 use crate::config;
+use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::{Output, colours, painted, table};
 
 /// How long the running node may take: its members' answers take seconds where they do not come.
@@ -32,7 +33,7 @@ pub(crate) async fn run(before: bool, output: Output, node: &NodeArgs) -> Result
         let facts: Facts = client::ask_for(&config.data_dir, &Request::Check, ANSWER_LIMIT).await?;
         running(&facts)
     };
-    output.tell(&findings, shown(&findings))?;
+    output.tell(&with_both_names(&findings, fields::CHECK)?, shown(&findings))?;
     let failed: Vec<_> = findings.iter().filter(|one| one.verdict.state == State::Fail).map(|one| one.name).collect();
     if !failed.is_empty() {
         bail!("{} of {} checks failed: {}", failed.len(), findings.len(), failed.join(", "));

@@ -19,15 +19,26 @@ const NICE: &str = "-5";
 const REMOVED: i32 = 4;
 
 /// How pods' packets travel between nodes.
-#[derive(Clone, Copy, Debug, Default, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Packets {
     /// Many at once through kernel and network card, where that works
     #[default]
+    #[value(name = "gso", alias = "joined")]
     Joined,
     /// One by one
     Single,
     /// As QUIC datagrams, which is slow
+    #[value(name = "quic", alias = "datagrams")]
     Datagrams,
+}
+
+impl Packets {
+    /// Returns the mode given under either name of the flag, or the default.
+    pub(crate) fn choose(current: Option<Self>, legacy: Option<Self>) -> Result<Self> {
+        let (current, legacy) =
+            (("--overlay-mode (MESH_OVERLAY_MODE)", current), ("--packets (MESH_PODS_PACKETS)", legacy));
+        Ok(crate::legacy::either(current, legacy)?.unwrap_or_default())
+    }
 }
 
 impl From<Packets> for Carriage {

@@ -8,6 +8,7 @@ use clap::Args;
 
 use crate::admin::{Request, client};
 use crate::cli::Ask;
+use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::table;
 
 /// How long the running node may take: it reads the cluster's pods and policies.
@@ -34,7 +35,7 @@ pub(crate) async fn run(asked: InspectArgs) -> Result<()> {
     let InspectArgs { pod, to, protocol, ask: Ask { output, at } } = asked;
     let request = Request::Inspect { from: pod, to, protocol };
     let found: Inspected = client::ask_for(&at.data_dir, &request, ANSWER_LIMIT).await?;
-    output.tell(&found, shown(&found))?;
+    output.tell(&with_both_names(&found, fields::INSPECT)?, shown(&found))?;
     if !found.reached {
         bail!("{} does not reach {}", found.from, found.to);
     }

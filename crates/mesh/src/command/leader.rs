@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::{Request, client};
 use crate::cli::LeaderCommand;
+use crate::legacy::json::{self as fields, with_both_names};
 
 /// Who leads now.
 #[derive(Debug, Serialize, Deserialize)]
@@ -23,5 +24,5 @@ pub(crate) async fn run(command: LeaderCommand) -> Result<()> {
         true => format!("node {} leads already", moved.leader),
         false => format!("node {} leads now, {} did before", moved.leader, moved.former),
     };
-    ask.output.tell(&moved, words)
+    ask.output.tell(&with_both_names(&moved, fields::LEADER)?, words)
 }

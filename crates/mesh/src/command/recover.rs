@@ -8,6 +8,7 @@ use anyhow::{Result, bail, ensure};
 use serde_json::json;
 
 use crate::cli::Ask;
+use crate::legacy::json::{self as fields, with_both_names};
 
 /// Longest answer that is read, in bytes: node names are shorter.
 const ANSWER_LIMIT: u64 = 1024;
@@ -29,7 +30,13 @@ pub(crate) fn run(sure: bool, ask: &Ask) -> Result<()> {
         recovered.revision,
         recovered.old.display()
     );
-    ask.output.tell(&json!({ "name": name, "revision": recovered.revision, "old": recovered.old }), words)
+    ask.output.tell(
+        &with_both_names(
+            &json!({ "name": name, "revision": recovered.revision, "old": recovered.old }),
+            fields::RECOVER,
+        )?,
+        words,
+    )
 }
 
 /// What a person must know before he says yes.

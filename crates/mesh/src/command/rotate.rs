@@ -5,6 +5,7 @@ use serde_json::json;
 
 use crate::admin::{Request, client};
 use crate::cli::{Ask, RotateCommand};
+use crate::legacy::json::{self as fields, with_both_names};
 
 /// Carries out a step of the replacement.
 pub(crate) async fn run(command: RotateCommand) -> Result<()> {
@@ -12,7 +13,7 @@ pub(crate) async fn run(command: RotateCommand) -> Result<()> {
         RotateCommand::Begin { ask: Ask { output, at } } => {
             let () = client::ask(&at.data_dir, &Request::BeginRotation).await?;
             output.tell(
-                &json!({ "begun": true }),
+                &with_both_names(&json!({ "begun": true }), fields::ROTATE)?,
                 "New authorities are trusted beside the old.\n- Kubeconfigs from before end with the old ones: make new ones \
                  with `mesh kubeconfig`.\n- Pods that use the API must begin anew: `kubectl rollout restart`.\n- `mesh rotate \
                  status` tells who still needs the old ones; `mesh rotate finish` drops them.",

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::{Request, client};
 use crate::cli::Ask;
+use crate::legacy::json::{self as fields, with_both_names};
 
 /// How long it may take: 8 GB on a disk that writes 20 MB/s, with room.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -23,5 +24,8 @@ pub(crate) struct Written {
 /// Asks the running node of this machine.
 pub(crate) async fn run(ask: &Ask) -> Result<()> {
     let written: Written = client::ask_for(&ask.at.data_dir, &Request::Snapshot, LIMIT).await?;
-    ask.output.tell(&written, format_args!("node {} has all up to entry {} in a snapshot", written.node, written.entry))
+    ask.output.tell(
+        &with_both_names(&written, fields::SNAPSHOT)?,
+        format_args!("node {} has all up to entry {} in a snapshot", written.node, written.entry),
+    )
 }

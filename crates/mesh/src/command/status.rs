@@ -14,6 +14,7 @@ use crate::admin::{
 use crate::check::glance::{Glance, problems};
 use crate::check::{Finding, machine::Machine};
 use crate::cli::Ask;
+use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::table;
 
 /// What programs get.
@@ -47,8 +48,10 @@ pub(crate) async fn run(wait: Option<u64>, ask: &Ask) -> Result<()> {
     };
     let glance = Glance { status, api, machine: Machine::look(&at.data_dir) };
     let (problems, status) = (problems(&glance), &glance.status);
-    ask.output
-        .tell(&Told { status, api: glance.api.as_ref(), problems: &problems }, shown(status, &problems, only_here))?;
+    ask.output.tell(
+        &with_both_names(&Told { status, api: glance.api.as_ref(), problems: &problems }, fields::STATUS)?,
+        shown(status, &problems, only_here),
+    )?;
     match (wait, &status.why_not_ready) {
         (Some(seconds), Some(why)) => bail!("not ready after {seconds} s: {why}"),
         _ => Ok(()),

@@ -23,6 +23,9 @@ const LOOK_PERIOD: Duration = Duration::from_millis(500);
 /// How long an answer may take.
 const PING_MILLIS: u64 = 2000;
 
+/// The default of `--node-timeout`, which its help text repeats.
+const DEFAULT_NODE_TIMEOUT_SECONDS: i64 = 300;
+
 /// Puts the program that it reads in the place of the one that is there, and starts the node anew. Containers run on meanwhile.
 const INSTALL: &str = "set -e; to=$(command -v mesh || echo /usr/local/bin/mesh); cat > $to.new; chmod 755 $to.new; \
                        mv $to.new $to; systemctl restart mesh";
@@ -44,8 +47,11 @@ pub(crate) struct UpgradeArgs {
     #[arg(long, value_name = "USER", default_value = "root", conflicts_with = "run")]
     pub(crate) ssh_user: String,
     /// How long a node may take to come back: 90s, 30m
-    #[arg(long, default_value = "5m", value_parser = crate::text::seconds)]
-    pub(crate) limit: i64,
+    #[arg(long = "node-timeout", value_name = "DURATION", value_parser = crate::text::seconds)]
+    limit: Option<i64>,
+    /// The former name of --node-timeout
+    #[arg(long = "limit", value_name = "DURATION", value_parser = crate::text::seconds, hide = true)]
+    legacy_limit: Option<i64>,
     /// Move each node's pods away first; without, they run on while it restarts
     #[arg(long)]
     pub(crate) drain: bool,
@@ -55,8 +61,18 @@ pub(crate) struct UpgradeArgs {
     pub(crate) ask: Ask,
 }
 
+impl UpgradeArgs {
+    /// Returns how long each node may take to come back.
+    pub(crate) fn node_timeout(&self) -> Result<Duration> {
+        let seconds = crate::legacy::either(("--node-timeout", self.limit), ("--limit", self.legacy_limit))?;
+        Ok(Duration::from_secs(seconds.unwrap_or(DEFAULT_NODE_TIMEOUT_SECONDS).try_into()?))
+    }
+}
+
 /// Upgrades who needs it.
 pub(crate) async fn run(args: UpgradeArgs) -> Result<()> {
+    // Reject conflicting flags before any node is changed.
+    args.node_timeout()?;
     let wanted = release(args.binary.as_deref())?;
     let here: Status = client::ask(&args.ask.at.data_dir, &Request::Status { wait_seconds: None }).await?;
     let plan = plan(&members(&args).await?, &args.nodes, &wanted)?;
@@ -166,7 +182,7 @@ fn shell(line: &str) -> Command {
 
 /// Waits until a node has started, runs what it should, and is ready.
 async fn is_back(args: &UpgradeArgs, name: &str, here: &str, wanted: &str) -> Result<()> {
-    let limit = Duration::from_secs(args.limit.try_into()?);
+    let limit = args.node_timeout()?;
     let deadline = Instant::now() + limit;
     loop {
         // The former process has ended: who answers is the new one. This machine's own node may be the one that starts.

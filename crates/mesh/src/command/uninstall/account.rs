@@ -3,6 +3,7 @@
 use anyhow::Result;
 use serde::Serialize;
 
+use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::Output;
 
 /// One kind of trace that is gone.
@@ -45,6 +46,6 @@ impl Account {
 
     /// All was told.
     pub(super) fn end(&self) -> Result<()> {
-        if self.for_programs { Output::Json.tell(self, "") } else { Ok(()) }
+        if self.for_programs { Output::Json.tell(&with_both_names(self, fields::UNINSTALL)?, "") } else { Ok(()) }
     }
 }

@@ -143,7 +143,8 @@ fn flags(args: &NodeArgs) -> Vec<String> {
     let text = |value: Option<&dyn ToString>| value.map(ToString::to_string);
     let with_value = [
         ("--config", path(&args.config)),
-        ("--log-dir", path(&args.log_dir)),
+        // Write the old name of `--raft-dir`, so that the unit still starts after a rollback to 0.1.0.
+        ("--log-dir", path(&args.log_dir).or(path(&args.legacy_log_dir))),
         ("--name", args.name.clone()),
         ("--listen", text(args.listen.as_ref().map(|one| one as _))),
         ("--api-listen", text(args.api_listen.as_ref().map(|one| one as _))),
@@ -182,6 +183,6 @@ mod tests {
     fn no_flag_is_forgotten() {
         let known = NodeArgs::augment_args(clap::Command::new("x"));
         // The data directory is the unit's own.
-        assert_eq!(known.get_arguments().count(), 16, "a new flag of a node belongs into `flags`, too");
+        assert_eq!(known.get_arguments().count(), 17, "a new flag of a node belongs into `flags`, too");
     }
 }

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::is_journal;
 use crate::command::token::invitation;
+use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::Output;
 
 /// How a node came to be part of its cluster.
@@ -84,7 +85,7 @@ impl Welcome {
 
     /// Prints it.
     pub(super) fn tell(&self, output: Output) -> Result<()> {
-        output.tell(self, self.words())
+        output.tell(&with_both_names(self, fields::UP)?, self.words())
     }
 
     fn words(&self) -> String {
