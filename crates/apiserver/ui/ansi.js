@@ -1,4 +1,4 @@
-// Colours of terminals: `ESC [ … m` as a style, and a style as an element.
+// Terminal colors: parses SGR sequences (`ESC [ … m`) into styles, and renders styled text.
 // Spec: ECMA-48, 8.3.117; https://invisible-island.net/xterm/ctlseqs/ctlseqs.html
 
 import { h } from './dom.js';
@@ -7,7 +7,7 @@ export const PLAIN = Object.freeze({});
 
 const LEVELS = [0, 95, 135, 175, 215, 255];
 
-/** Colours past the sixteen that the page chooses itself. */
+/** Returns a color of the 256-color palette. The first 16 come from the style sheet instead. */
 function cube(number) {
   if (number >= 232)
     return `rgb(${Array(3)
@@ -17,7 +17,7 @@ function cube(number) {
   return `rgb(${[at / 36, (at / 6) % 6, at % 6].map((part) => LEVELS[Math.floor(part)]).join()})`;
 }
 
-const colour = (number) => (number < 16 ? number : cube(number));
+const color = (number) => (number < 16 ? number : cube(number));
 
 const FLAGS = {
   1: ['bold', true],
@@ -34,7 +34,7 @@ const FLAGS = {
   29: ['struck'],
 };
 
-/** The style after these parameters; the same object where nothing changes. */
+/** Returns the style that results from applying these SGR parameters. */
 export function restyle(style, parameters) {
   const next = { ...style };
   const left = parameters.length ? [...parameters] : [0];
@@ -47,7 +47,7 @@ export function restyle(style, parameters) {
       const kind = left.shift();
       const value =
         kind === 5
-          ? colour(Math.min(255, left.shift() || 0))
+          ? color(Math.min(255, left.shift() || 0))
           : kind === 2
             ? `rgb(${left
                 .splice(0, 3)
@@ -65,7 +65,7 @@ export function restyle(style, parameters) {
   return Object.values(next).some((value) => value !== undefined && value !== false) ? next : PLAIN;
 }
 
-/** Text in a style. */
+/** Renders text in a style. */
 export function styled(text, style) {
   if (style === PLAIN) return document.createTextNode(text);
   let { fore, back } = style;
@@ -86,7 +86,7 @@ export function styled(text, style) {
 const ESCAPES =
   /\x1b\[([\d;:]*)m|\x1b\[[\d;?<=>]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[@-Z\\^_a-z=>78]|[\x00-\x08\x0b-\x1f\x7f]/g;
 
-/** A line of a log: its colours are shown, what else moves a cursor is left out. Gives `[nodes, text, style]`. */
+/** Renders a log line with its colors, and drops all other control sequences. Returns `[nodes, text, style]`. */
 export function line(raw, style) {
   const nodes = [];
   let text = '';

@@ -1,81 +1,81 @@
-// Speaks with the Kubernetes API, as the viewer and nobody else. Tells the page when nobody answers any more.
+// The Kubernetes API client. Every request uses the signed-in user's credentials. Also tracks whether the server is reachable.
 
 import { parse } from './yaml.js';
 
-const KEPT = 'mesh.token';
+const TOKEN_KEY = 'mesh.token';
 
-/** How long an answer may take, in milliseconds; streams may take for ever once they have begun. Writes ask webhooks, which take their time. */
-const [READ, WRITE] = [15000, 60000];
+/** Timeouts for the response headers, in milliseconds; a stream may then stay open. Writes get longer because they call webhooks. */
+const [READ_TIMEOUT, WRITE_TIMEOUT] = [15000, 60000];
 
-/** How often a quiet page asks whether anybody still answers. */
-const PULSE = 5000;
+/** How often an idle page checks that the server is reachable, in milliseconds. */
+const HEARTBEAT_INTERVAL = 5000;
 
-/** A refusal, in the server's words. */
+/** An error response from the API server. */
 export class ApiError extends Error {
   constructor(code, status) {
-    super(status?.message || `the server answered ${code}`);
+    super(status?.message || `the server returned ${code}`);
     Object.assign(this, { code, reason: status?.reason, details: status?.details });
   }
 }
 
-/** Nobody answered. */
+/** The server did not respond. */
 export class Unreachable extends Error {}
 
-let token = sessionStorage.getItem(KEPT);
+let token = sessionStorage.getItem(TOKEN_KEY);
 const unauthorized = new Set();
 
-/** Is told when the credentials are no good any more. */
+/** Registers a callback for when the server rejects the credentials. */
 export const onUnauthorized = (call) => unauthorized.add(call);
 export const hasToken = () => Boolean(token);
 
-/** The credentials of this tab; gone with it. */
+/** Sets the bearer token. It is kept in session storage, so it is discarded with the tab. */
 export function useToken(value) {
   token = value || null;
-  if (token) sessionStorage.setItem(KEPT, token);
-  else sessionStorage.removeItem(KEPT);
+  if (token) sessionStorage.setItem(TOKEN_KEY, token);
+  else sessionStorage.removeItem(TOKEN_KEY);
 }
 
-/** Whether somebody answers, and since when not. */
+/** Whether the server is reachable. `lost` is the time at which it became unreachable, or `null`. */
 export const connection = new (class extends EventTarget {
   lost = null;
-  answered = Date.now();
+  lastResponse = Date.now();
 
-  tell(answers) {
-    if (answers) this.answered = Date.now();
-    if (answers === (this.lost === null)) return;
-    this.lost = answers ? null : new Date();
+  setReachable(reachable) {
+    if (reachable) this.lastResponse = Date.now();
+    if (reachable === (this.lost === null)) return;
+    this.lost = reachable ? null : new Date();
     this.dispatchEvent(new Event('change'));
   }
 })();
 
-/** Ends with `signal`, or once nobody answers any more: a machine that dies ends no stream. */
-export function whileAnswered(signal) {
-  const ended = new AbortController();
-  const lost = () => connection.lost && ended.abort();
-  const stop = () => ended.abort();
+/** Returns a controller that aborts with `signal` or when the connection is lost. A machine that crashes does not close its streams. */
+export function whileConnected(signal) {
+  const controller = new AbortController();
+  const lost = () => connection.lost && controller.abort();
+  const stop = () => controller.abort();
   connection.addEventListener('change', lost);
   signal.addEventListener('abort', stop);
-  ended.signal.addEventListener('abort', () => {
+  controller.signal.addEventListener('abort', () => {
     connection.removeEventListener('change', lost);
     signal.removeEventListener('abort', stop);
   });
-  return ended;
+  return controller;
 }
 
-/** Asks whether anybody answers, where nothing else has told. A machine without power closes no connection. */
-export function keepPulse() {
+/** Polls the server while there is no other traffic, because a machine that loses power does not close its connections. */
+export function startHeartbeat() {
   const beat = async () => {
-    if (!document.hidden && Date.now() - connection.answered >= PULSE) {
-      await request('/version', { limit: PULSE - 1000 }).catch(() => {});
+    if (!document.hidden && Date.now() - connection.lastResponse >= HEARTBEAT_INTERVAL) {
+      await request('/version', { limit: HEARTBEAT_INTERVAL - 1000 }).catch(() => {});
     }
-    setTimeout(beat, connection.lost ? 1000 : PULSE);
+    setTimeout(beat, connection.lost ? 1000 : HEARTBEAT_INTERVAL);
   };
-  document.addEventListener('visibilitychange', () => !document.hidden && (connection.answered = 0));
+  document.addEventListener('visibilitychange', () => !document.hidden && (connection.lastResponse = 0));
   beat();
 }
 
-/** A browser drops its connections when the machine's network changes: who only reads asks again at once. */
-async function asked(path, options) {
+/** Retries a failed GET once, because browsers drop their connections when the local network changes. */
+async function fetchWithRetry(path, options) {
   try {
     return await fetch(path, options);
   } catch (error) {
@@ -84,30 +84,33 @@ async function asked(path, options) {
   }
 }
 
-/** A response that is no refusal. */
-export async function request(path, { method = 'GET', body, type, accept, signal, limit = method === 'GET' ? READ : WRITE } = {}) {
+/** Sends a request and returns the response. Throws `ApiError` for an error status, and `Unreachable` if there is no response. */
+export async function request(
+  path,
+  { method = 'GET', body, type, accept, signal, limit = method === 'GET' ? READ_TIMEOUT : WRITE_TIMEOUT } = {},
+) {
   const headers = { Accept: accept || 'application/json' };
   if (token) headers.Authorization = `Bearer ${token}`;
   if (body !== undefined) headers['Content-Type'] = type || 'application/json';
-  const late = new AbortController();
-  const timer = setTimeout(() => late.abort(), limit);
-  const either = signal ? AbortSignal.any([signal, late.signal]) : late.signal;
-  // With a token no certificate is shown: the server would go by that.
+  const deadline = new AbortController();
+  const timer = setTimeout(() => deadline.abort(), limit);
+  const either = signal ? AbortSignal.any([signal, deadline.signal]) : deadline.signal;
+  // With a token, omit the client certificate, which the server would otherwise prefer.
   const credentials = token ? 'omit' : 'same-origin';
   const sent = typeof body === 'string' || body === undefined ? body : JSON.stringify(body);
   let response;
   try {
-    response = await asked(path, { method, headers, body: sent, signal: either, credentials, cache: 'no-store' });
+    response = await fetchWithRetry(path, { method, headers, body: sent, signal: either, credentials, cache: 'no-store' });
   } catch (error) {
     if (signal?.aborted) throw error;
-    connection.tell(false);
-    throw new Unreachable('no node answers at this address');
+    connection.setReachable(false);
+    throw new Unreachable('the server is unreachable');
   } finally {
     clearTimeout(timer);
   }
-  connection.tell(true);
+  connection.setReachable(true);
   if (response.ok) return response;
-  // A refusal comes in the format that was asked for.
+  // The error body is JSON or YAML, depending on the Accept header.
   const status = await response
     .text()
     .then(parse)
@@ -119,7 +122,7 @@ export async function request(path, { method = 'GET', body, type, accept, signal
 export const json = async (path, options) => (await request(path, options)).json();
 export const yaml = async (path, options) => (await request(path, { ...options, accept: 'application/yaml' })).text();
 
-/** `/apis/apps/v1/namespaces/shop/deployments/web/scale`. */
+/** Returns an API path such as `/apis/apps/v1/namespaces/shop/deployments/web/scale`. */
 export function pathOf(kind, namespace, name, sub) {
   const parts = kind.group ? ['apis', kind.group, kind.version] : ['api', kind.version];
   if (kind.namespaced && namespace) parts.push('namespaces', namespace);
@@ -129,13 +132,13 @@ export function pathOf(kind, namespace, name, sub) {
   return `/${parts.map(encodeURIComponent).join('/')}`;
 }
 
-/** `?a=1&b=2`, without what is not there. */
+/** Returns a query string such as `?a=1&b=2`, omitting empty values. */
 export function query(values) {
-  const there = Object.entries(values).filter(([, v]) => v !== undefined && v !== null && v !== '' && v !== false);
-  return there.length ? `?${new URLSearchParams(there)}` : '';
+  const present = Object.entries(values).filter(([, v]) => v !== undefined && v !== null && v !== '' && v !== false);
+  return present.length ? `?${new URLSearchParams(present)}` : '';
 }
 
-/** The lines of an answer that goes on, each without its end. */
+/** Yields batches of lines from a streaming response, without line endings. */
 export async function* lines(response, signal) {
   const reader = response.body.getReader();
   const stop = () => reader.cancel().catch(() => {});
@@ -146,7 +149,7 @@ export async function* lines(response, signal) {
     for (;;) {
       const { value, done } = await reader.read();
       if (done) break;
-      connection.tell(true);
+      connection.setReachable(true);
       const parts = (rest + decoder.decode(value, { stream: true })).split('\n');
       rest = parts.pop();
       yield parts;
@@ -158,9 +161,9 @@ export async function* lines(response, signal) {
   }
 }
 
-/** Protocols of a WebSocket that proves who asks, as browsers can: they may set no header. */
-export function protocols(wanted) {
-  if (!token) return [wanted];
+/** Returns the WebSocket subprotocols, including one that carries the token. Browsers cannot set headers on a WebSocket. */
+export function protocols(protocol) {
+  if (!token) return [protocol];
   const encoded = btoa(token).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
-  return [wanted, `base64url.bearer.authorization.k8s.io.${encoded}`];
+  return [protocol, `base64url.bearer.authorization.k8s.io.${encoded}`];
 }

@@ -1,5 +1,5 @@
-// Loads the page again where a part of it was lost on the way: browsers drop their connections when the network changes.
-// Apart from the modules, of which none runs unless all have come.
+// Reloads the page if a script fails to load. Browsers drop their connections when the local network changes.
+// This is not a module, because no module runs unless all of them have loaded.
 
 const TRIES = 'mesh.tries';
 

@@ -1,7 +1,7 @@
-// New objects from YAML, by server-side apply: tried first, so that one sees what is new and what changes.
+// Creates objects from YAML with server-side apply. A dry run first shows what would be created or changed.
 
 import { ApiError, pathOf, query, request, yaml } from './api.js';
-import { dialog, tell } from './dialog.js';
+import { dialog, notify } from './dialog.js';
 import { diff } from './diff.js';
 import { button, h, put } from './dom.js';
 import { editable, field, MANAGER } from './edit.js';
@@ -10,8 +10,8 @@ import { documents, parse } from './yaml.js';
 
 const APPLY = 'application/apply-patch+yaml';
 
-/** What a new text begins with, by kind. */
-const BEGINNINGS = {
+/** The initial manifest body for each kind. */
+const TEMPLATES = {
   Deployment:
     'spec:\n  replicas: 1\n  selector:\n    matchLabels: { app: NAME }\n  template:\n    metadata:\n      labels: { app: NAME }\n    spec:\n      containers:\n      - name: NAME\n        image: \n',
   Pod: 'spec:\n  containers:\n  - name: NAME\n    image: \n',
@@ -20,21 +20,21 @@ const BEGINNINGS = {
   Secret: 'stringData:\n  key: value\n',
 };
 
-function beginning(kind, namespace) {
+function template(kind, namespace) {
   if (!kind) return '';
-  const place = kind.namespaced ? `\n  namespace: ${namespace || 'default'}` : '';
+  const namespaceLine = kind.namespaced ? `\n  namespace: ${namespace || 'default'}` : '';
   const version = kind.group ? `${kind.group}/${kind.version}` : kind.version;
-  return `apiVersion: ${version}\nkind: ${kind.kind}\nmetadata:\n  name: NAME${place}\n${BEGINNINGS[kind.kind] || 'spec: {}\n'}`;
+  return `apiVersion: ${version}\nkind: ${kind.kind}\nmetadata:\n  name: NAME${namespaceLine}\n${TEMPLATES[kind.kind] || 'spec: {}\n'}`;
 }
 
-/** What a document is about; the error says what is missing. */
+/** Identifies the object in a YAML document. Throws an error that names what is missing. */
 function read(text, namespace) {
   const object = parse(text);
-  if (!object?.apiVersion || !object.kind) throw new Error('A document without apiVersion and kind.');
+  if (!object?.apiVersion || !object.kind) throw new Error('A document is missing apiVersion or kind.');
   const kind = byObject(object.apiVersion, object.kind);
   if (!kind) throw new Error(`This cluster has no kind ${object.kind} in ${object.apiVersion}.`);
   const { name, generateName, namespace: own } = object.metadata || {};
-  if (!name && !generateName) throw new Error(`A ${object.kind} without metadata.name.`);
+  if (!name && !generateName) throw new Error(`A ${object.kind} is missing metadata.name.`);
   return {
     text,
     kind,
@@ -44,10 +44,10 @@ function read(text, namespace) {
   };
 }
 
-/** Creates or changes one; `null` before where it is new. */
+/** Creates or updates one object. Returns its YAML before and after; `before` is `null` for a new object. */
 async function send({ text, kind, namespace, name }, { dryRun, force }) {
   const options = { fieldManager: MANAGER, fieldValidation: 'Strict', dryRun: dryRun && 'All' };
-  // A name that the server makes is new in any case.
+  // An object with `generateName` is always new.
   const [path, method, type] = name
     ? [pathOf(kind, namespace, name) + query({ ...options, force }), 'PATCH', APPLY]
     : [pathOf(kind, namespace) + query(options), 'POST', 'application/yaml'];
@@ -55,40 +55,40 @@ async function send({ text, kind, namespace, name }, { dryRun, force }) {
     dryRun && name
       ? await yaml(pathOf(kind, namespace, name)).catch((error) => (error instanceof ApiError ? null : Promise.reject(error)))
       : null;
-  const answer = await request(path, { method, type, accept: 'application/yaml', body: text });
-  return { before: before && editable(before, kind), after: editable(await answer.text(), kind) };
+  const response = await request(path, { method, type, accept: 'application/yaml', body: text });
+  return { before: before && editable(before, kind), after: editable(await response.text(), kind) };
 }
 
 export function editNew(frame, kind) {
   dialog(
     kind ? `New ${kind.kind}` : 'Create from YAML',
     (close) => {
-      const area = field('Manifest', beginning(kind, frame.namespace));
-      area.placeholder = 'One or more manifests. A file can be dropped here.';
+      const area = field('Manifest', template(kind, frame.namespace));
+      area.placeholder = 'Paste one or more manifests, or drop a file here.';
       const outcome = h('div.outcome', { 'aria-live': 'polite' });
       const force = h('input', { type: 'checkbox' });
-      const forced = h('label', { hidden: true }, force, ' Take over fields that others manage');
+      const forced = h('label', { hidden: true }, force, ' Force conflicts: take over fields owned by other managers');
       const each = async (dryRun) => {
-        const wanted = documents(area.value).map((text) => read(text, frame.namespace));
-        if (!wanted.length) throw new Error('There is nothing to create.');
+        const manifests = documents(area.value).map((text) => read(text, frame.namespace));
+        if (!manifests.length) throw new Error('There is nothing to create.');
         const results = [];
-        for (const one of wanted) {
+        for (const one of manifests) {
           try {
             results.push([one, await send(one, { dryRun, force: force.checked })]);
           } catch (error) {
             if (error.code === 409) forced.hidden = false;
-            const done = dryRun || !results.length ? '' : ` (${results.length} of ${wanted.length} were applied before it)`;
+            const done = dryRun || !results.length ? '' : ` (${results.length} of ${manifests.length} were applied before it)`;
             throw new Error(`${one.title}: ${error.message}${done}`);
           }
         }
         return results;
       };
       const attempt = (work) => async () => {
-        [look, apply].forEach((one) => (one.disabled = true));
+        [review, apply].forEach((one) => (one.disabled = true));
         await work().catch((error) => put(outcome, h('p.error', { role: 'alert' }, error.message)));
-        [look, apply].forEach((one) => (one.disabled = false));
+        [review, apply].forEach((one) => (one.disabled = false));
       };
-      const look = button(
+      const review = button(
         'Review',
         attempt(async () => {
           const results = await each(true);
@@ -96,7 +96,7 @@ export function editNew(frame, kind) {
             outcome,
             results.map(([{ title }, { before, after }]) => [
               h('h3', title, h('span.count', before === null ? 'new' : '')),
-              diff(before ?? '', after) || h('p.quiet', 'No change.'),
+              diff(before ?? '', after) || h('p.quiet', 'No changes.'),
             ]),
           );
         }),
@@ -106,9 +106,9 @@ export function editNew(frame, kind) {
         attempt(async () => {
           const results = await each(false);
           close();
-          tell(`Applied ${results.map(([{ title }]) => title).join(', ')}.`);
-          const [{ kind: made, namespace, name }] = results[0];
-          if (results.length === 1 && name) location.hash = href(made, namespace, name);
+          notify(`Applied ${results.map(([{ title }]) => title).join(', ')}.`);
+          const [{ kind: createdKind, namespace, name }] = results[0];
+          if (results.length === 1 && name) location.hash = href(createdKind, namespace, name);
         }),
         { kind: 'primary' },
       );
@@ -119,7 +119,7 @@ export function editNew(frame, kind) {
         event.preventDefault();
         area.value = await file.text();
       });
-      return [h('div.halves', area, outcome), h('div.actions', forced, h('span.space'), button('Cancel', close), look, apply)];
+      return [h('div.halves', area, outcome), h('div.actions', forced, h('span.space'), button('Cancel', close), review, apply)];
     },
     { wide: true },
   );

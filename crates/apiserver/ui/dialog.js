@@ -1,11 +1,11 @@
-// Questions before something is done, and what came of it.
+// Dialogs, confirmations and notifications.
 
 import { button, h, put } from './dom.js';
 
-/** Milliseconds that good news stays. */
-const NEWS = 5000;
+/** How long a success notification stays, in milliseconds. */
+const NOTIFICATION_TIME = 5000;
 
-/** A dialog of these parts; Escape closes it. `close()` as the second argument of `inner`. */
+/** Opens a modal dialog, which Escape closes. `inner(close, element)` returns its contents. Returns `close`. */
 export function dialog(title, inner, { wide } = {}) {
   const element = h(`dialog${wide ? '.wide' : ''}`, { 'aria-label': title });
   const close = () => element.open && element.close();
@@ -17,42 +17,42 @@ export function dialog(title, inner, { wide } = {}) {
   return close;
 }
 
-/** Asks, then does it: the dialog stays while it runs, and tells why it failed. */
-export function ask(title, { text, fields = [], verb, danger, run, done }) {
+/** Asks for confirmation, then calls `run`. The dialog stays open while it runs, and shows the error if it fails. */
+export function confirmAction(title, { text, fields = [], verb, danger, run, done }) {
   dialog(title, (close, element) => {
-    const why = h('p.error', { role: 'alert', hidden: true });
+    const errorText = h('p.error', { role: 'alert', hidden: true });
     const form = h('form', { method: 'dialog' });
-    const go = button(verb, () => {}, {
+    const submit = button(verb, () => {}, {
       kind: danger ? 'danger' : 'primary',
       type: 'submit',
       autofocus: !danger && !fields.some((one) => one.autofocus || one.querySelector?.('[autofocus]')),
     });
     form.addEventListener('submit', async (event) => {
       event.preventDefault();
-      go.disabled = true;
-      why.hidden = true;
+      submit.disabled = true;
+      errorText.hidden = true;
       try {
-        const result = await run((message) => put(why, message) && (why.hidden = false), element);
+        const result = await run((message) => put(errorText, message) && (errorText.hidden = false), element);
         close();
-        tell(typeof result === 'string' ? result : done);
+        notify(typeof result === 'string' ? result : done);
       } catch (error) {
-        put(why, error.message);
-        why.hidden = false;
-        go.disabled = false;
+        put(errorText, error.message);
+        errorText.hidden = false;
+        submit.disabled = false;
       }
     });
-    form.append(...[text && h('p', text), ...fields, why, h('div.actions', button('Cancel', close), go)].filter(Boolean));
+    form.append(...[text && h('p', text), ...fields, errorText, h('div.actions', button('Cancel', close), submit)].filter(Boolean));
     return form;
   });
 }
 
 let notes;
 
-/** A line that goes by itself; bad news stay until they are clicked away. */
-export function tell(text, bad) {
+/** Shows a notification. It disappears by itself, except for an error, which stays until it is clicked. */
+export function notify(text, isError) {
   if (!text) return;
   if (!notes) document.body.append((notes = h('div.notes', { role: 'status', 'aria-live': 'polite' })));
-  const note = h(`button.note${bad ? '.bad' : ''}`, { type: 'button', onclick: () => note.remove() }, text);
+  const note = h(`button.note${isError ? '.bad' : ''}`, { type: 'button', onclick: () => note.remove() }, text);
   notes.append(note);
-  if (!bad) setTimeout(() => note.remove(), NEWS);
+  if (!isError) setTimeout(() => note.remove(), NOTIFICATION_TIME);
 }

@@ -1,14 +1,14 @@
-// What changed between two texts, line by line; and two people's changes to one text, put together.
+// Line-based diff and three-way merge.
 
 import { h } from './dom.js';
 
-/** Lines around a change that are shown. */
-const AROUND = 3;
+/** The number of context lines around a change. */
+const CONTEXT_LINES = 3;
 
-/** Most cells of the table that is filled; larger differences are told as one. */
-const CELLS = 4e6;
+/** Maximum size of the LCS table. A larger difference is shown as one replaced block. */
+const MAX_CELLS = 4e6;
 
-/** `[[kind, line]]` with kinds ' ', '-' and '+': a longest common subsequence between equal ends. */
+/** Returns `[[kind, line]]` with kinds ' ', '-' and '+'. Uses the longest common subsequence after trimming the common prefix and suffix. */
 export function compareLines(a, b) {
   let start = 0;
   while (start < a.length && start < b.length && a[start] === b[start]) start += 1;
@@ -24,7 +24,7 @@ export function compareLines(a, b) {
 
 function middle(a, b) {
   const rest = (from, to) => [...a.slice(from).map((line) => ['-', line]), ...b.slice(to).map((line) => ['+', line])];
-  if (!a.length || !b.length || a.length * b.length > CELLS) return rest(0, 0);
+  if (!a.length || !b.length || a.length * b.length > MAX_CELLS) return rest(0, 0);
   const width = b.length + 1;
   const longest = new Uint32Array((a.length + 1) * width);
   for (let i = a.length - 1; i >= 0; i -= 1) {
@@ -47,23 +47,23 @@ function middle(a, b) {
   return [...out, ...rest(i, j)];
 }
 
-/** Changes with some lines around them; `null` where there are none. */
+/** Renders the changes with context, or returns `null` if there are none. */
 export function diff(before, after) {
   const all = compareLines(before.split('\n'), after.split('\n'));
   if (all.every(([kind]) => kind === ' ')) return null;
   const near = new Set();
   all.forEach(([kind], at) => {
-    if (kind !== ' ') for (let i = at - AROUND; i <= at + AROUND; i += 1) near.add(i);
+    if (kind !== ' ') for (let i = at - CONTEXT_LINES; i <= at + CONTEXT_LINES; i += 1) near.add(i);
   });
   const shown = [];
   all.forEach(([kind, line], at) => {
     if (near.has(at)) shown.push(h(`div${{ '+': '.added', '-': '.gone', ' ': '' }[kind]}`, `${kind} ${line}`));
     else if (near.has(at - 1)) shown.push(h('div.skipped', '⋯'));
   });
-  return h('pre.diff', { tabindex: '0', 'aria-label': 'What changes' }, shown);
+  return h('pre.diff', { tabindex: '0', 'aria-label': 'Changes' }, shown);
 }
 
-/** Runs of lines that one side put in place of lines of the base: `[from, to, lines]`. */
+/** Returns the ranges of `base` that `side` replaces, as `[from, to, lines]`. */
 function hunks(base, side) {
   const found = [];
   let at = 0;
@@ -81,14 +81,14 @@ function hunks(base, side) {
   return found;
 }
 
-/** Both changes in one text; `null` where they touch the same lines. */
+/** Merges both sets of changes, or returns `null` if they touch the same lines. */
 export function merge(base, mine, theirs) {
   if (base === theirs) return mine;
   const lines = base.split('\n');
   const [ours, others] = [mine, theirs].map((text) => hunks(lines, text.split('\n')));
   const touches = ([a, b], [c, d]) => a <= d && c <= b;
-  const new_ = others.filter((one) => !ours.some((own) => JSON.stringify(own) === JSON.stringify(one)));
-  if (ours.some((own) => new_.some((other) => touches(own, other)))) return null;
-  for (const [from, to, put] of [...ours, ...new_].sort(([a], [b]) => b - a)) lines.splice(from, to - from, ...put);
+  const incoming = others.filter((one) => !ours.some((own) => JSON.stringify(own) === JSON.stringify(one)));
+  if (ours.some((own) => incoming.some((other) => touches(own, other)))) return null;
+  for (const [from, to, put] of [...ours, ...incoming].sort(([a], [b]) => b - a)) lines.splice(from, to - from, ...put);
   return lines.join('\n');
 }

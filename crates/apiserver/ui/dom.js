@@ -1,5 +1,5 @@
-// Elements out of words. What users wrote stays text: nothing in this page parses HTML, and its Content-Security-Policy
-// forbids it (`require-trusted-types-for`).
+// DOM helpers. User content always stays text: this page never parses HTML, and its Content-Security-Policy
+// forbids doing so (`require-trusted-types-for`).
 
 const SVG = 'http://www.w3.org/2000/svg';
 
@@ -24,36 +24,36 @@ function attributes(element, all) {
   }
 }
 
-/** `h('a.quiet.small', { href }, 'text', child)`. */
-export function h(what, ...rest) {
-  const [tag, ...classes] = what.split('.');
+/** Creates an element: `h('a.quiet.small', { href }, 'text', child)`. */
+export function h(selector, ...rest) {
+  const [tag, ...classes] = selector.split('.');
   const element = document.createElement(tag || 'div');
   if (classes.length) element.className = classes.join(' ');
   return fill(element, rest);
 }
 
-/** The same for drawings. */
-export function svg(what, ...rest) {
-  const [tag, ...classes] = what.split('.');
+/** Like `h`, for SVG elements. */
+export function svg(selector, ...rest) {
+  const [tag, ...classes] = selector.split('.');
   const element = document.createElementNS(SVG, tag);
   if (classes.length) element.setAttribute('class', classes.join(' '));
   return fill(element, rest);
 }
 
-/** Puts these in place of what an element holds. */
+/** Replaces an element's children. */
 export function put(element, ...children) {
   element.replaceChildren(...nodes(children));
   return element;
 }
 
-/** Text that somebody wrote: a link where all of it is a web address, and nothing but text otherwise. */
-export function written(text) {
+/** Renders user-provided text: as a link if all of it is an HTTP or HTTPS URL, and otherwise as plain text. */
+export function userText(text) {
   const string = String(text ?? '');
   if (!/^https?:\/\/[^\s]+$/i.test(string)) return document.createTextNode(string);
   return h('a', { href: string, target: '_blank', rel: 'noopener noreferrer' }, string);
 }
 
-/** A button; `why` greys it out and says for what reason. */
+/** Creates a button. If `why` is set, the button is disabled and shows it as the reason. */
 export function button(label, onclick, { why, kind = '', title, ...rest } = {}) {
   const off = Boolean(why);
   const element = h(`button${kind && `.${kind}`}`, { type: 'button', title: why || title, 'aria-disabled': off && 'true', ...rest }, label);
@@ -61,17 +61,17 @@ export function button(label, onclick, { why, kind = '', title, ...rest } = {}) 
   return element;
 }
 
-/** A state as a shape and a word: `ok`, `wait`, `bad`, `done` or `none`. */
+/** Renders a status as a shape and a label. `level` is `ok`, `wait`, `bad`, `done` or `none`. */
 export function state(level, word, title) {
   return h(`span.state.${level}`, { title }, h('i', { 'aria-hidden': 'true' }), word);
 }
 
-/** One of many names as classes and ids of Kubernetes have them. */
+/** Renders a label, as `name` or `name=value`. */
 export const chip = (name, value) =>
   h('span.chip', h('span.key', name), value !== undefined && value !== '' && ['=', h('span.value', value)]);
 
-/** `call` at most once a frame, or once in as many milliseconds as `pause` says. */
-export function gather(call, pause = () => 0) {
+/** Returns a function that runs `call` at most once per frame, or once per `pause()` milliseconds if that is not 0. */
+export function throttle(call, pause = () => 0) {
   let waiting = false;
   return () => {
     if (waiting) return;
@@ -81,7 +81,7 @@ export function gather(call, pause = () => 0) {
       waiting = false;
       call();
     };
-    // Frames stop in a hidden tab; its page need not be drawn, but must not fall behind without end.
+    // Animation frames stop in a hidden tab. Use a timer there, so that pending updates do not pile up.
     rest || document.hidden ? setTimeout(run, rest || 500) : requestAnimationFrame(run);
   };
 }

@@ -1,16 +1,16 @@
-// An object as YAML: read, changed, tried by the server, compared, and only then applied. What others change meanwhile is kept.
+// The YAML editor. A change is dry-run and shown as a diff before it is applied. Concurrent changes by others are merged in.
 
 import { pathOf, query, request, yaml } from './api.js';
-import { tell } from './dialog.js';
+import { notify } from './dialog.js';
 import { diff, merge } from './diff.js';
 import { button, h, put } from './dom.js';
 
-/** Who changes things, as managed fields tell. */
+/** The field manager of the dashboard's writes. */
 export const MANAGER = 'mesh-ui';
 
 const YAML = 'application/yaml';
 
-/** A text field for YAML: Tab indents, Escape leaves it. */
+/** Creates a text area for YAML. Tab indents, and Escape leaves the field. */
 export function field(label, value = '') {
   const area = h('textarea.code', {
     'aria-label': label,
@@ -30,7 +30,7 @@ export function field(label, value = '') {
   return area;
 }
 
-/** Leaves out a field with all that is below it. `text` is as the server writes it: in blocks. */
+/** Removes a field and everything nested in it. `text` must be in block style, as the server writes it. */
 function without(text, indent, name) {
   const lines = text.split('\n');
   const from = lines.findIndex((line) => line.startsWith(`${' '.repeat(indent)}${name}:`));
@@ -41,7 +41,7 @@ function without(text, indent, name) {
   return lines.join('\n');
 }
 
-/** What a person may change: not what the server keeps beside it, nor a status that has a way of its own. */
+/** Strips what the user cannot edit: server-managed metadata, and the status if it is a subresource. */
 export function editable(text, kind) {
   const plain = ['managedFields', 'resourceVersion', 'generation'].reduce((rest, name) => without(rest, 2, name), text);
   return kind.subs.includes('status') ? without(plain, 0, 'status') : plain;
@@ -49,7 +49,7 @@ export function editable(text, kind) {
 
 const versionOf = (text) => /^ {2}resourceVersion: "?([^"\n]+)"?$/m.exec(text)?.[1];
 
-/** The YAML of an object, to look at or to change. */
+/** Creates the editor for an object. If `why` is set, it is read-only. */
 export function editor({ kind, namespace, name, signal, why }) {
   const path = pathOf(kind, namespace, name);
   const area = field(`${kind.kind} ${name} as YAML`);
@@ -67,21 +67,20 @@ export function editor({ kind, namespace, name, signal, why }) {
     }
   };
 
-  /** Takes in what others changed since, then asks the server. */
+  /** Merges in concurrent changes, then sends the update. */
   const send = async (dryRun) => {
     const newest = await yaml(path, { signal });
     const theirs = editable(newest, kind);
     const merged = merge(base, area.value, theirs);
     if (merged === null) throw new Conflict(base, theirs);
-    if (!/^metadata:[ \t]*$/m.test(merged))
-      throw new Error('Keep “metadata:” on a line of its own: the version that you change is put below it.');
+    if (!/^metadata:[ \t]*$/m.test(merged)) throw new Error('Keep “metadata:” on its own line. The resourceVersion is inserted below it.');
     const body = merged.replace(/^metadata:[ \t]*$/m, `metadata:\n  resourceVersion: "${versionOf(newest)}"`);
     const options = { fieldManager: MANAGER, fieldValidation: 'Strict', dryRun: dryRun && 'All' };
-    const answer = await request(path + query(options), { method: 'PUT', type: YAML, accept: YAML, body, signal });
-    if (merged !== area.value) tell('Others changed this meanwhile; their changes are in your text now.');
+    const response = await request(path + query(options), { method: 'PUT', type: YAML, accept: YAML, body, signal });
+    if (merged !== area.value) notify('The object changed while you were editing. Those changes are now merged into your text.');
     base = theirs;
     area.value = merged;
-    return { before: theirs, after: editable(await answer.text(), kind) };
+    return { before: theirs, after: editable(await response.text(), kind) };
   };
 
   const attempt = async (work) => {
@@ -99,13 +98,13 @@ export function editor({ kind, namespace, name, signal, why }) {
     area.readOnly = false;
     changed();
   };
-  const look = () =>
+  const preview = () =>
     attempt(async () => {
       const { before, after } = await send(true);
       put(
         outcome,
-        diff(before, after) || h('p.quiet', 'The server would change nothing.'),
-        h('p.quiet', 'Tried by the server, with all its rules. Nothing is changed yet.'),
+        diff(before, after) || h('p.quiet', 'No changes.'),
+        h('p.quiet', 'The server-side dry run succeeded. Nothing has been changed yet.'),
       );
       apply.hidden = false;
     });
@@ -115,9 +114,9 @@ export function editor({ kind, namespace, name, signal, why }) {
       base = after;
       area.value = after;
       put(outcome);
-      tell(`${kind.kind} ${name} changed.`);
+      notify(`${kind.kind} ${name} changed.`);
     });
-  const review = button('Review changes', look, { kind: 'primary', why });
+  const review = button('Review changes', preview, { kind: 'primary', why });
   const apply = button('Apply', save, { kind: 'primary', hidden: true });
   const reset = button('Undo', load);
   const changed = () => {
@@ -139,16 +138,16 @@ export function editor({ kind, namespace, name, signal, why }) {
       apply,
       reset,
       h('span.space'),
-      button('Copy', () => navigator.clipboard.writeText(area.value).then(() => tell('Copied.'))),
+      button('Copy', () => navigator.clipboard.writeText(area.value).then(() => notify('Copied.'))),
     ),
     h('div.halves', area, outcome),
   );
 }
 
-/** Two people changed the same lines. */
+/** Another user changed the same lines. */
 class Conflict extends Error {
   constructor(base, theirs) {
-    super('Somebody changed the same lines meanwhile.');
+    super('Another client changed the same lines while you were editing.');
     Object.assign(this, { base, theirs });
   }
 }
@@ -163,11 +162,11 @@ function explain(error, area, rebase) {
   const mine = () => {
     rebase(error.theirs);
     area.dispatchEvent(new Event('input'));
-    tell('Your text stands. Review it again: it takes back what is shown here.');
+    notify('Your version was kept. Review it again, because applying it reverts the changes shown here.');
   };
   return [
-    h('p.error', { role: 'alert' }, `${error.message} This is what they did:`),
+    h('p.error', { role: 'alert' }, `${error.message} Their changes:`),
     diff(error.base, error.theirs),
-    h('div.actions', button('Begin with theirs', theirs), button('Keep my text', mine)),
+    h('div.actions', button('Use their version', theirs), button('Keep my version', mine)),
   ];
 }

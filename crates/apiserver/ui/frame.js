@@ -1,21 +1,21 @@
-// What is around every page: where one can go, which namespace is looked at, whether anybody answers. Main type: Frame.
+// The frame around every page: navigation, routing, the namespace selector and the connection banner.
 
 import { connection } from './api.js';
-import { button, gather, h, put } from './dom.js';
-import { discover, href, isCustom, listed, may, of, plural } from './kinds.js';
+import { button, throttle, h, put } from './dom.js';
+import { discover, href, isCustom, listed, permissions, findKind, plural } from './kinds.js';
 import { Live } from './live.js';
 import { palette } from './palette.js';
-import { ago, compare } from './words.js';
+import { ago, compare } from './format.js';
 import { editNew } from './create.js';
-import { everyKind, kindPage } from './lists.js';
+import { allKindsPage, kindPage } from './lists.js';
 import { objectPage } from './object.js';
 import { overview } from './overview.js';
 import { workloads } from './workloads.js';
 
-const THEME = 'mesh.theme';
-const SPACE = 'mesh.namespace';
+const THEME_KEY = 'mesh.theme';
+const NAMESPACE_KEY = 'mesh.namespace';
 
-/** Where one goes most, by group of kinds. */
+/** The navigation menu: the most used kinds, by section. */
 const MENU = [
   [
     'Workloads',
@@ -58,32 +58,32 @@ const MENU = [
       ['', 'nodes'],
       ['', 'namespaces'],
       ['', 'events'],
-      ['apiextensions.k8s.io', 'customresourcedefinitions', 'Definitions'],
+      ['apiextensions.k8s.io', 'customresourcedefinitions', 'CRDs'],
     ],
   ],
 ];
 
-/** Custom kinds that the menu names; the others are one page further. */
-const CUSTOM = 12;
+/** Maximum number of custom kinds in the menu. The rest are on the "All kinds" page. */
+const MAX_CUSTOM_KINDS = 12;
 
-/** Light, dark, or as the system has it. */
+/** Switches to the next theme: system, light or dark. */
 export function nextTheme() {
   const order = ['', 'light', 'dark'];
-  const next = order[(order.indexOf(localStorage.getItem(THEME) || '') + 1) % order.length];
-  next ? localStorage.setItem(THEME, next) : localStorage.removeItem(THEME);
+  const next = order[(order.indexOf(localStorage.getItem(THEME_KEY) || '') + 1) % order.length];
+  next ? localStorage.setItem(THEME_KEY, next) : localStorage.removeItem(THEME_KEY);
   theme();
 }
 
 function theme() {
-  const chosen = localStorage.getItem(THEME) || '';
+  const chosen = localStorage.getItem(THEME_KEY) || '';
   document.documentElement.dataset.theme = chosen;
   document.querySelectorAll('.theme').forEach((one) => {
     put(one, { '': 'Auto', light: 'Light', dark: 'Dark' }[chosen]);
-    one.title = 'Colours: as the system has them, light, or dark';
+    one.title = 'Theme: system, light or dark';
   });
 }
 
-/** A part of the address; as it stands where somebody broke it. */
+/** Decodes a URL segment. A malformed one is returned unchanged. */
 function decoded(part) {
   try {
     return decodeURIComponent(part);
@@ -92,19 +92,19 @@ function decoded(part) {
   }
 }
 
-export const keptNamespace = () => sessionStorage.getItem(SPACE) ?? '';
+export const savedNamespace = () => sessionStorage.getItem(NAMESPACE_KEY) ?? '';
 
 export class Frame {
   namespaces = [];
-  ended = new AbortController();
+  lifetime = new AbortController();
 
-  /** `namespace`: the one that is looked at; empty: all. */
+  /** `namespace` is the selected namespace, or empty for all. `leave` signs the user out. */
   constructor(user, namespace, leave) {
     Object.assign(this, { user, namespace, leave });
     this.menu = h('nav', { 'aria-label': 'Kinds' });
     this.main = h('main', { id: 'main', tabindex: '-1' });
     this.banner = h('div.banner', { role: 'alert', hidden: true });
-    this.spaces = h('datalist', { id: 'namespaces' });
+    this.namespaceOptions = h('datalist', { id: 'namespaces' });
     this.chooser = h('input.namespace', {
       'aria-label': 'Namespace',
       list: 'namespaces',
@@ -115,23 +115,23 @@ export class Frame {
       type: 'search',
       onchange: () => this.choose(this.chooser.value.trim()),
       onsearch: () => this.choose(this.chooser.value.trim()),
-      // So that the list offers all, not only the one that is chosen.
+      // Select the text, so that typing replaces it and the list can offer all namespaces.
       onfocus: () => this.chooser.select(),
     });
-    document.body.append(this.bar(), this.banner, h('div.below', this.menu, this.main), this.spaces);
+    document.body.append(this.bar(), this.banner, h('div.below', this.menu, this.main), this.namespaceOptions);
     theme();
-    const { signal } = this.ended;
+    const { signal } = this.lifetime;
     window.addEventListener('hashchange', () => this.go(), { signal });
     document.addEventListener('keydown', (event) => this.key(event), { signal });
-    connection.addEventListener('change', () => this.tellConnection(), { signal });
-    const tick = setInterval(() => connection.lost && this.tellConnection(), 1000);
+    connection.addEventListener('change', () => this.updateBanner(), { signal });
+    const tick = setInterval(() => connection.lost && this.updateBanner(), 1000);
     signal.addEventListener('abort', () => clearInterval(tick));
     this.follow();
     this.go();
   }
 
   close() {
-    this.ended.abort();
+    this.lifetime.abort();
     this.page?.abort();
   }
 
@@ -140,7 +140,7 @@ export class Frame {
     const search = button(['Search', h('kbd', '/')], () => palette(this), { kind: 'search' });
     const out = button('Sign out', () => this.leave(), { kind: 'bare' });
     const name = this.user.username.replace(/^system:serviceaccount:/, '');
-    const who = h(
+    const userMenu = h(
       'details.who',
       h('summary', { title: this.user.username }, name),
       h('div.sheet', h('p', this.user.username), h('p.quiet', (this.user.groups || []).join(', ')), out),
@@ -154,25 +154,25 @@ export class Frame {
       h('span.space'),
       button('Create', () => editNew(this), { kind: 'create' }),
       button('', nextTheme, { kind: 'bare.theme' }),
-      who,
+      userMenu,
     );
   }
 
-  /** Namespaces come and go, and so do kinds. */
+  /** Watches namespaces and CustomResourceDefinitions to keep the selector and the menu current. */
   follow() {
-    const { signal } = this.ended;
+    const { signal } = this.lifetime;
     new Live('/api/v1/namespaces', {
       signal,
       changed: (live) => {
         this.namespaces = [...live.items.values()].map((row) => row.object.metadata.name).sort(compare);
         put(
-          this.spaces,
+          this.namespaceOptions,
           this.namespaces.map((name) => h('option', { value: name })),
         );
       },
     });
     let first = true;
-    const again = gather(
+    const refresh = throttle(
       async () => {
         if (!first) await discover().catch(() => {});
         first = false;
@@ -180,25 +180,25 @@ export class Frame {
       },
       () => 300,
     );
-    new Live('/apis/apiextensions.k8s.io/v1/customresourcedefinitions', { signal, changed: again });
+    new Live('/apis/apiextensions.k8s.io/v1/customresourcedefinitions', { signal, changed: refresh });
     this.fillMenu();
   }
 
   async fillMenu() {
-    const allowed = await may(this.namespace);
+    const allowed = await permissions(this.namespace);
     const item = (kind, label) =>
       kind &&
       allowed('list', kind) &&
       h('a', { href: href(kind), 'data-kind': `${kind.group}/${kind.resource}`, title: kind.kind }, label || plural(kind));
     const sections = MENU.map(([name, kinds]) => [
       name,
-      kinds.map(([group, resource, label]) => item(of(group, resource), label)).filter(Boolean),
+      kinds.map(([group, resource, label]) => item(findKind(group, resource), label)).filter(Boolean),
     ]);
     const custom = listed().filter(isCustom);
     sections.push([
       'Custom',
       custom
-        .slice(0, CUSTOM)
+        .slice(0, MAX_CUSTOM_KINDS)
         .map((kind) => item(kind))
         .filter(Boolean),
     ]);
@@ -208,7 +208,7 @@ export class Frame {
       h('a', { href: '#/workloads', 'data-kind': 'workloads' }, 'All workloads'),
       sections.filter(([, items]) => items.length).map(([name, items]) => [h('h2', name), items]),
       h('h2', 'More'),
-      h('a', { href: '#/kinds', 'data-kind': 'kinds' }, 'Every kind'),
+      h('a', { href: '#/kinds', 'data-kind': 'kinds' }, 'All kinds'),
     );
     this.mark();
   }
@@ -224,15 +224,15 @@ export class Frame {
     if (namespace === this.namespace) return;
     this.namespace = namespace;
     this.chooser.value = namespace;
-    sessionStorage.setItem(SPACE, namespace);
+    sessionStorage.setItem(NAMESPACE_KEY, namespace);
     this.fillMenu();
-    // An object is where it is; its list is not.
+    // An object's page does not depend on the selected namespace, so go to its list.
     const parts = location.hash.split('/');
     if (parts[1] === 'k' && parts.length > 4) location.hash = parts.slice(0, 4).join('/');
     else this.go();
   }
 
-  /** Shows the page that the address names. */
+  /** Shows the page for the current URL. */
   go() {
     this.page?.abort();
     this.page = new AbortController();
@@ -241,7 +241,7 @@ export class Frame {
     const [, page = '', ...rest] = location.hash.split('/').map(decoded);
     const context = { frame: this, signal: this.page.signal, namespace: this.namespace };
     put(this.main);
-    // The keyboard goes with the page, unless somebody types.
+    // Move the focus to the new page, unless the user is typing.
     if (!document.activeElement?.matches('input, textarea')) this.main.focus({ preventScroll: true });
     const title = this.render(page, rest, context);
     document.title = title ? `${title} – Mesh` : 'Mesh';
@@ -252,9 +252,9 @@ export class Frame {
     this.here = page || 'overview';
     const show = (element) => put(this.main, element);
     if (page === 'workloads') return show(workloads(context)) && 'Workloads';
-    if (page === 'kinds') return show(everyKind(context)) && 'Every kind';
+    if (page === 'kinds') return show(allKindsPage(context)) && 'All kinds';
     if (page !== 'k') return show(overview(context)) && '';
-    const kind = of(group, resource);
+    const kind = findKind(group, resource);
     this.here = `${group === 'core' ? '' : group}/${resource}`;
     if (!kind) return show(h('div.page', h('h1', resource), h('p.empty', 'This cluster has no such kind.'))) && resource;
     if (!name) return show(kindPage(context, kind)) && plural(kind);
@@ -271,20 +271,20 @@ export class Frame {
     if (event.key.startsWith('Arrow') && [document.body, this.main].includes(event.target)) this.main.querySelector('.grid')?.focus();
   }
 
-  /** From an object to its list, and from there to the beginning. */
+  /** Navigates up: from an object to its list, and from a list to the overview. */
   up() {
     const parts = location.hash.split('/');
     location.hash = parts.length > 4 ? parts.slice(0, 4).join('/') : '#/';
   }
 
-  tellConnection() {
+  updateBanner() {
     const { lost } = connection;
     this.banner.hidden = !lost;
     document.body.classList.toggle('lost', Boolean(lost));
     if (lost)
       put(
         this.banner,
-        `No answer from ${location.host} for ${ago(lost)}. What you see is from before; it goes on as soon as any node answers at this address.`,
+        `${location.host} has been unreachable for ${ago(lost)}. The data shown may be out of date. Updates resume when a node responds at this address.`,
       );
   }
 }

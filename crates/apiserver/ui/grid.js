@@ -1,23 +1,23 @@
-// A table of thousands of rows of which only those in sight are drawn. Main type: Grid.
+// A virtualized table for thousands of rows. Only the visible rows are in the DOM.
 
-import { gather, h, put } from './dom.js';
-import { compare } from './words.js';
+import { throttle, h, put } from './dom.js';
+import { compare } from './format.js';
 
-/** Pixels of a row; the same in style.css. */
-const ROW = 30;
+/** The row height in pixels. Must match style.css. */
+const ROW_HEIGHT = 30;
 
-/** Rows drawn above and below those in sight. */
+/** The number of extra rows rendered above and below the viewport. */
 const MARGIN = 12;
 
-/** Widest that a column asks for, in characters. */
-const WIDEST = 44;
+/** The default maximum column width, in characters. */
+const MAX_WIDTH = 44;
 
-/** How often ages grow, in milliseconds. */
+/** How often ages are refreshed, in milliseconds. */
 const TICK = 5000;
 
 /**
  * Columns: `{ name, text(row), cell?(row), sort?(row), end?, least?, narrow? }`. `end` aligns right, `narrow: false` hides on phones.
- * Rows are given with an `id`; what they show is drawn anew when the row is another object.
+ * Each row needs an `id`. A row is rendered again when a different object has that `id`.
  */
 export class Grid {
   rows = [];
@@ -35,21 +35,21 @@ export class Grid {
     this.body = h('div.rows', { role: 'rowgroup' });
     this.note = h('div.nothing', { hidden: true });
     this.element = h('div.grid', { role: 'grid', 'aria-label': label, tabindex: '0' }, this.head, this.body, this.note);
-    this.draw = gather(() => this.paint());
+    this.draw = throttle(() => this.paint());
     this.element.addEventListener('scroll', this.draw, { passive: true });
     this.element.addEventListener('keydown', (event) => this.key(event));
     this.element.addEventListener('focus', () => this.at < 0 && this.element.matches(':focus-visible') && this.move(1));
     this.body.addEventListener('click', (event) => this.click(event));
     const size = new ResizeObserver(this.draw);
     size.observe(this.element);
-    const tick = setInterval(() => document.hidden || this.renew(), TICK);
+    const tick = setInterval(() => document.hidden || this.redraw(), TICK);
     signal.addEventListener('abort', () => (clearInterval(tick), size.disconnect()));
   }
 
-  /** Other columns: all is drawn anew. */
+  /** Sets the columns and renders everything again. */
   set columns(columns) {
     this.all = columns;
-    this.renew();
+    this.redraw();
     this.heads();
   }
 
@@ -57,8 +57,8 @@ export class Grid {
     return this.all;
   }
 
-  renew() {
-    this.drawn.forEach((row) => (row.of = null));
+  redraw() {
+    this.drawn.forEach((row) => (row.source = null));
     this.draw();
   }
 
@@ -85,11 +85,11 @@ export class Grid {
     this.set(this.rows);
   }
 
-  /** Other rows, or the same ones in another state. */
+  /** Sets the rows, then filters and sorts them. `note` is shown if there are none. */
   set(rows, note) {
     this.rows = rows;
-    const words = this.filter.toLowerCase().split(/\s+/).filter(Boolean);
-    const found = words.length ? rows.filter((row) => words.every((word) => this.searched(row).includes(word))) : [...rows];
+    const terms = this.filter.toLowerCase().split(/\s+/).filter(Boolean);
+    const found = terms.length ? rows.filter((row) => terms.every((term) => this.searched(row).includes(term))) : [...rows];
     const column = this.all?.find((c) => c.name === this.by);
     if (column) {
       const keyed = found.map((row) => [column.sort ? column.sort(row) : column.text(row), row]);
@@ -99,35 +99,35 @@ export class Grid {
     } else this.shown = found;
     this.note.hidden = this.shown.length > 0;
     if (!this.shown.length)
-      put(this.note, words.length && rows.length ? `Nothing matches “${this.filter}”.` : note || this.empty || 'Nothing here.');
+      put(this.note, terms.length && rows.length ? `Nothing matches “${this.filter}”.` : note || this.empty || 'Nothing here.');
     this.widths();
     this.element.setAttribute('aria-rowcount', this.shown.length + 1);
     this.draw();
   }
 
   searched(row) {
-    row.searched ??= [...this.all.map((column) => column.text(row)), row.words].join(' ').toLowerCase();
+    row.searched ??= [...this.all.map((column) => column.text(row)), row.keywords].join(' ').toLowerCase();
     return row.searched;
   }
 
-  /** As wide as what most rows say; never narrower than before, so that nothing jumps while one reads. */
+  /** Sizes the columns from a sample of the rows. Columns never shrink, so that the layout stays stable. */
   widths() {
     if (!this.all) return;
     const some = this.shown.length > 400 ? this.shown.filter((_, at) => at % Math.ceil(this.shown.length / 400) === 0) : this.shown;
     const widths = this.all.map((column) => {
-      const longest = some.reduce((most, row) => Math.max(most, String(column.text(row) ?? '').length), column.name.length + 2);
+      const longest = some.reduce((max, row) => Math.max(max, String(column.text(row) ?? '').length), column.name.length + 2);
       column.width = Math.max(
         column.width || 0,
-        Math.min(column.widest || WIDEST, Math.max(longest + (column.cell ? 2 : 0), column.least || 0)),
+        Math.min(column.widest || MAX_WIDTH, Math.max(longest + (column.cell ? 2 : 0), column.least || 0)),
       );
       return column.width;
     });
     const narrow = window.matchMedia('(max-width: 700px)').matches;
-    const seen = (column) => !narrow || column.narrow !== false;
-    // One column at least takes what is left: the name, where no other does.
-    const first = this.all.find((column) => column.grows && seen(column)) || this.all[0];
+    const visible = (column) => !narrow || column.narrow !== false;
+    // At least one column takes the remaining space. By default it is the first.
+    const first = this.all.find((column) => column.grows && visible(column)) || this.all[0];
     const tracks = this.all.flatMap((column, at) => {
-      if (!seen(column)) return [];
+      if (!visible(column)) return [];
       const width = widths[at] + 3;
       if (column === first || column.grows) return `minmax(${Math.min(width, narrow ? 9 : 22)}ch, ${width}fr)`;
       return `minmax(${Math.min(width, column.cell ? 17 : at === 0 ? 11 : narrow && !column.end ? 6 : 8)}ch, ${width}ch)`;
@@ -137,18 +137,18 @@ export class Grid {
 
   paint() {
     const { scrollTop, clientHeight } = this.element;
-    const from = Math.max(0, Math.floor(scrollTop / ROW) - MARGIN);
-    const to = Math.min(this.shown.length, Math.ceil((scrollTop + clientHeight) / ROW) + MARGIN);
-    this.body.style.height = `${this.shown.length * ROW}px`;
+    const from = Math.max(0, Math.floor(scrollTop / ROW_HEIGHT) - MARGIN);
+    const to = Math.min(this.shown.length, Math.ceil((scrollTop + clientHeight) / ROW_HEIGHT) + MARGIN);
+    this.body.style.height = `${this.shown.length * ROW_HEIGHT}px`;
     const before = this.drawn;
     this.drawn = new Map();
     for (let at = from; at < to; at += 1) {
       const row = this.shown[at];
       const was = before.get(row.id) || { element: h('div.row', { role: 'row' }) };
       before.delete(row.id);
-      if (was.of !== row) this.fill(was, row);
+      if (was.source !== row) this.fill(was, row);
       if (was.at !== at) {
-        was.element.style.transform = `translateY(${at * ROW}px)`;
+        was.element.style.transform = `translateY(${at * ROW_HEIGHT}px)`;
         was.element.setAttribute('aria-rowindex', at + 2);
         was.at = at;
       }
@@ -160,7 +160,7 @@ export class Grid {
     before.forEach(({ element }) => element.remove());
   }
 
-  /** Tells screen readers where the keyboard is. */
+  /** Exposes the keyboard selection to screen readers. */
   active(element) {
     if (element.id) return;
     this.element.querySelector('#here')?.removeAttribute('id');
@@ -169,7 +169,7 @@ export class Grid {
   }
 
   fill(drawn, row) {
-    drawn.of = row;
+    drawn.source = row;
     drawn.element.classList.toggle('group', Boolean(row.group));
     if (row.group) {
       put(drawn.element, row.group);
@@ -187,13 +187,13 @@ export class Grid {
 
   click(event) {
     if (event.target.closest('a, button') || String(getSelection())) return;
-    const row = [...this.drawn.values()].find(({ element }) => element.contains(event.target))?.of;
+    const row = [...this.drawn.values()].find(({ element }) => element.contains(event.target))?.source;
     const link = row && !row.group && this.href?.(row);
     if (link) location.hash = link;
   }
 
   key(event) {
-    const page = Math.floor(this.element.clientHeight / ROW) - 2;
+    const page = Math.floor(this.element.clientHeight / ROW_HEIGHT) - 2;
     const steps = { ArrowDown: 1, ArrowUp: -1, j: 1, k: -1, PageDown: page, PageUp: -page, Home: -Infinity, End: Infinity };
     if (event.ctrlKey || event.metaKey || event.altKey) return;
     if (event.key in steps) {
@@ -211,10 +211,10 @@ export class Grid {
     let to = Math.max(0, Math.min(last, this.at + step));
     while (this.shown[to]?.group && to > 0 && to < last) to += Math.sign(step);
     this.at = to;
-    const top = to * ROW;
+    const top = to * ROW_HEIGHT;
     const { scrollTop, clientHeight } = this.element;
     if (top < scrollTop) this.element.scrollTop = top;
-    else if (top + 2 * ROW > scrollTop + clientHeight) this.element.scrollTop = top + 2 * ROW - clientHeight;
+    else if (top + 2 * ROW_HEIGHT > scrollTop + clientHeight) this.element.scrollTop = top + 2 * ROW_HEIGHT - clientHeight;
     this.draw();
   }
 }

@@ -1,32 +1,32 @@
-// A list that stays true: read once, by pages, then followed by a watch. Main type: Live.
+// A live list: fetched in pages, then kept current by a watch.
 // Spec: https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes
 
-import { ApiError, Unreachable, connection, json, lines, query, request, whileAnswered } from './api.js';
-import { gather } from './dom.js';
+import { ApiError, Unreachable, connection, json, lines, query, request, whileConnected } from './api.js';
+import { throttle } from './dom.js';
 
-/** Objects read at once. */
-const PAGE = 500;
+/** The page size of a list request. */
+const PAGE_SIZE = 500;
 
-/** Most objects that one page holds; beyond it a selector or a namespace helps more. */
-export const MOST = 20000;
+/** Maximum number of objects that are loaded. Beyond that, the user should choose a namespace. */
+export const MAX_OBJECTS = 20000;
 
-/** Objects from which changes are gathered for longer. */
-const MANY = 1000;
+/** Above this many objects, updates are batched for longer. */
+const LARGE_LIST = 1000;
 
-/** Milliseconds until what cannot be watched is read again. */
-const UNWATCHED = 10000;
+/** How often a kind that cannot be watched is listed again, in milliseconds. */
+const POLL_INTERVAL = 10000;
 
-/** Seconds that a watch lasts, and somewhat more, so that not all end at once. */
-const WATCH = 240;
+/** The watch timeout in seconds. Jitter is added, so that watches do not all end together. */
+const WATCH_SECONDS = 240;
 
-/** Milliseconds before the next try, after how many failures. */
-const pause = (failures) => Math.min(500 * 2 ** failures, 5000) * (0.7 + Math.random() * 0.6);
+/** Returns the retry delay in milliseconds: exponential backoff with jitter. */
+const backoff = (failures) => Math.min(500 * 2 ** failures, 5000) * (0.7 + Math.random() * 0.6);
 
 export const TABLE = 'application/json;as=Table;g=meta.k8s.io;v=v1,application/json';
 
 const idOf = (object) => object.metadata.uid || `${object.metadata.namespace}/${object.metadata.name}`;
 
-/** Rows of a server's Table (`table: true`) or objects, by uid. `phase`: loading, live, stale, refused. */
+/** Holds Table rows (`table: true`) or objects, by UID. `phase` is `loading`, `live`, `stale` or `denied`. */
 export class Live {
   items = new Map();
   columns = [];
@@ -34,13 +34,13 @@ export class Live {
   error = null;
   more = false;
 
-  /** `watched: false`: of a kind that can only be asked for again, such as figures of use. */
+  /** Set `watched: false` for a kind that can only be polled, such as resource metrics. */
   constructor(path, { table = true, select = {}, watched = true, changed, signal }) {
     Object.assign(this, { path, table, select, watched, signal });
-    // Who holds thousands is told in larger steps: each takes a while to sort.
-    this.tell = gather(
+    // Sorting thousands of rows is slow, so report changes to a large list less often.
+    this.emit = throttle(
       () => signal.aborted || changed(this),
-      () => (this.items.size > MANY ? 400 : 0),
+      () => (this.items.size > LARGE_LIST ? 400 : 0),
     );
     this.run();
   }
@@ -55,10 +55,10 @@ export class Live {
     while (!this.signal.aborted) {
       try {
         version ??= await this.list();
-        this.become('live');
+        this.setPhase('live');
         failures = 0;
         if (this.watched) version = await this.watch(version);
-        else version = await this.rest(UNWATCHED);
+        else version = await this.sleep(POLL_INTERVAL);
       } catch (error) {
         if (this.signal.aborted) return;
         if (error.code === 410) {
@@ -66,27 +66,27 @@ export class Live {
           continue;
         }
         if ([401, 403, 404, 405].includes(error.code)) {
-          // A right may be given, a kind defined: looked at again now and then.
+          // Retry occasionally: the permission may be granted, or the kind may be defined.
           this.items.clear();
-          this.become('refused', error);
+          this.setPhase('denied', error);
           version = null;
-          await this.rest(15000);
+          await this.sleep(15000);
           continue;
         }
-        this.become(this.phase === 'loading' ? 'loading' : 'stale', error);
-        await this.rest(pause(failures++));
+        this.setPhase(this.phase === 'loading' ? 'loading' : 'stale', error);
+        await this.sleep(backoff(failures++));
       }
     }
   }
 
-  become(phase, error = null) {
-    if (phase === this.phase && phase !== 'refused' && !error) return;
+  setPhase(phase, error = null) {
+    if (phase === this.phase && phase !== 'denied' && !error) return;
     Object.assign(this, { phase, error });
-    this.tell();
+    this.emit();
   }
 
-  /** Waits, or until somebody answers again. */
-  rest(milliseconds) {
+  /** Waits for the given time, or until the server is reachable again. */
+  sleep(milliseconds) {
     return new Promise((resolve) => {
       const over = () => {
         clearTimeout(timer);
@@ -105,39 +105,39 @@ export class Live {
     let from = '';
     let version;
     do {
-      const path = this.path + query({ ...this.select, limit: PAGE, continue: from });
+      const path = this.path + query({ ...this.select, limit: PAGE_SIZE, continue: from });
       const page = await json(path, { accept: this.accept, signal: this.signal });
       this.isTable = page.kind === 'Table';
       if (this.isTable) this.columns = page.columnDefinitions;
       for (const one of (this.isTable ? page.rows : page.items) || []) found.set(idOf(this.isTable ? one.object : one), one);
       version = page.metadata.resourceVersion;
       from = page.metadata.continue;
-      // The first page is shown at once.
+      // Show the first pages without waiting for the rest.
       if (from && this.phase === 'loading') {
         this.items = new Map(found);
-        this.tell();
+        this.emit();
       }
-    } while (from && found.size < MOST);
+    } while (from && found.size < MAX_OBJECTS);
     this.more = Boolean(from);
     this.items = found;
-    this.tell();
+    this.emit();
     return version;
   }
 
-  /** Follows until the watch ends; the version to go on from. */
+  /** Applies events until the watch ends. Returns the resource version to resume from. */
   async watch(version) {
-    const options = { watch: 1, allowWatchBookmarks: true, timeoutSeconds: Math.round(WATCH * (1 + Math.random() / 4)) };
-    const ended = whileAnswered(this.signal);
+    const options = { watch: 1, allowWatchBookmarks: true, timeoutSeconds: Math.round(WATCH_SECONDS * (1 + Math.random() / 4)) };
+    const controller = whileConnected(this.signal);
     try {
       const path = this.path + query({ ...this.select, ...options, resourceVersion: version });
-      const response = await request(path, { accept: this.accept, signal: ended.signal });
-      for await (const events of lines(response, ended.signal)) {
+      const response = await request(path, { accept: this.accept, signal: controller.signal });
+      for await (const events of lines(response, controller.signal)) {
         for (const event of events) if (event) version = this.apply(JSON.parse(event)) || version;
       }
-      if (ended.signal.aborted && !this.signal.aborted) throw new Unreachable('the connection was lost');
+      if (controller.signal.aborted && !this.signal.aborted) throw new Unreachable('the connection was lost');
       return version;
     } finally {
-      ended.abort();
+      controller.abort();
     }
   }
 
@@ -147,17 +147,17 @@ export class Live {
     if (type === 'BOOKMARK') return object.metadata.resourceVersion || rows[0]?.object?.metadata.resourceVersion;
     let version = object.metadata?.resourceVersion;
     for (const row of rows) {
-      const about = object.kind === 'Table' ? row.object : row;
-      if (type === 'DELETED') this.items.delete(idOf(about));
-      else this.items.set(idOf(about), row);
-      version = about.metadata.resourceVersion || version;
+      const subject = object.kind === 'Table' ? row.object : row;
+      if (type === 'DELETED') this.items.delete(idOf(subject));
+      else this.items.set(idOf(subject), row);
+      version = subject.metadata.resourceVersion || version;
     }
-    this.tell();
+    this.emit();
     return version;
   }
 }
 
-/** One object that stays true; `null` once it is deleted. */
+/** Watches one object. `changed` receives `null` if it does not exist. */
 export function follow(path, name, { watched, changed, signal }) {
   return new Live(path, {
     table: false,

@@ -1,23 +1,23 @@
-// A container's log: followed, searched, kept. Lines are drawn in blocks, which the browser skips where they are out of sight.
+// The log viewer: follows, searches and downloads a container's log. Lines are grouped in blocks that the browser skips when off screen.
 
-import { lines, pathOf, query, request, Unreachable, whileAnswered } from './api.js';
+import { lines, pathOf, query, request, Unreachable, whileConnected } from './api.js';
 import { line, PLAIN } from './ansi.js';
-import { tell } from './dialog.js';
-import { button, gather, h, put } from './dom.js';
-import { of } from './kinds.js';
-import { count } from './words.js';
+import { notify } from './dialog.js';
+import { button, throttle, h, put } from './dom.js';
+import { findKind } from './kinds.js';
+import { count } from './format.js';
 
-/** Lines that are read at first, kept at most, and in one block. */
-const FIRST = 2000;
-const KEPT = 20000;
-const BLOCK = 200;
+/** The number of lines loaded at first, kept at most, and in one block. */
+const INITIAL_LINES = 2000;
+const MAX_LINES = 20000;
+const BLOCK_LINES = 200;
 
-/** Milliseconds before a log that ended is asked for again. */
-const AGAIN = 2000;
+/** Milliseconds before a log stream that ended is requested again. */
+const RETRY_INTERVAL = 2000;
 
 const option = (name, text = name) => h('option', { value: name }, text);
 
-/** Containers of a pod, in the order in which they start. */
+/** Returns a pod's regular, init and ephemeral containers, in that order. */
 export const containersOf = (pod) => [
   ...(pod.spec.containers || []),
   ...(pod.spec.initContainers || []),
@@ -26,7 +26,7 @@ export const containersOf = (pod) => [
 
 export function logs({ pod, signal, container }) {
   const { namespace, name } = pod.metadata;
-  const path = pathOf(of('core', 'pods'), namespace, name, 'log');
+  const path = pathOf(findKind('core', 'pods'), namespace, name, 'log');
   const choice = h(
     'select',
     { 'aria-label': 'Container' },
@@ -37,9 +37,9 @@ export function logs({ pod, signal, container }) {
     const input = h('input', { type: 'checkbox', checked });
     return { input, label: h('label', { title }, input, ` ${text}`) };
   };
-  const previous = box('Previous', false, 'The container that ran before the last restart');
+  const previous = box('Previous', false, 'Show the log from before the last restart');
   const wrap = box('Wrap', true);
-  const times = box('Times', false);
+  const times = box('Timestamps', false);
   const only = box('Only matches', false);
   const search = h('input.filter', { type: 'search', placeholder: 'Search', 'aria-label': 'Search the log', spellcheck: 'false' });
   const note = h('span.count', { role: 'status' });
@@ -61,7 +61,7 @@ export function logs({ pod, signal, container }) {
       h('a', { href: url, download: `${name}-${choice.value}.log` }).click();
       setTimeout(() => URL.revokeObjectURL(url), 10000);
     } catch (error) {
-      tell(error.message, true);
+      notify(error.message, true);
     }
   };
   choice.addEventListener('change', start);
@@ -91,50 +91,52 @@ export function logs({ pod, signal, container }) {
   );
 }
 
-/** Reads until the page is left. After a cut it goes on behind the last line that came. */
+/** Follows the log until `signal` aborts. After an interruption, resumes after the last line received. */
 async function follow({ path, view, container, previous, signal }) {
-  // When the last line was written. What came in that moment comes again.
+  // The timestamp of the last line. A resumed stream repeats lines up to that time, which are filtered out below.
   let last = '';
   while (!signal.aborted) {
-    let known = last && `${last} \uffff`;
-    const ended = whileAnswered(signal);
-    const since = last ? { sinceTime: last } : { tailLines: FIRST };
+    let resumeAfter = last && `${last} \uffff`;
+    const controller = whileConnected(signal);
+    const since = last ? { sinceTime: last } : { tailLines: INITIAL_LINES };
     try {
       const options = { container, previous, follow: !previous, timestamps: true, ...since };
-      const response = await request(path + query(options), { accept: '*/*', signal: ended.signal });
-      for await (const some of lines(response, ended.signal)) {
-        const fresh = known ? some.filter((one) => one > known) : some;
+      const response = await request(path + query(options), { accept: '*/*', signal: controller.signal });
+      for await (const some of lines(response, controller.signal)) {
+        const fresh = resumeAfter ? some.filter((one) => one > resumeAfter) : some;
         if (!fresh.length) continue;
-        known = '';
+        resumeAfter = '';
         [last] = fresh.at(-1).split(' ', 1);
         view.add(fresh);
       }
-      if (ended.signal.aborted) throw new Unreachable('The connection was lost; the log goes on once somebody answers.');
-      if (previous) return view.say('That is all of it.');
-      view.say('The container’s log ends here; it goes on if it starts again.');
+      if (controller.signal.aborted) throw new Unreachable('The connection was lost. The log resumes when the server is reachable again.');
+      if (previous) return view.showStatus('End of log.');
+      view.showStatus('End of log. It resumes if the container restarts.');
     } catch (error) {
       if (signal.aborted) return;
-      view.say(error.message);
+      view.showStatus(error.message);
       if (previous) return;
     } finally {
-      ended.abort();
+      controller.abort();
     }
-    await new Promise((resolve) => setTimeout(resolve, AGAIN));
+    await new Promise((resolve) => setTimeout(resolve, RETRY_INTERVAL));
   }
 }
 
 class View {
   constructor(body, note, input, signal) {
     Object.assign(this, { body, note, input });
-    this.end = h('div.said');
+    this.end = h('div.log-status');
     this.clear();
-    this.flush = gather(() => signal.aborted || this.draw());
-    // Whoever scrolls up reads, and is not torn away by what comes.
-    body.addEventListener('scroll', () => (this.stays = body.scrollHeight - body.scrollTop - body.clientHeight < 40), { passive: true });
+    this.flush = throttle(() => signal.aborted || this.draw());
+    // Stop scrolling to new lines while the user has scrolled up.
+    body.addEventListener('scroll', () => (this.autoScroll = body.scrollHeight - body.scrollTop - body.clientHeight < 40), {
+      passive: true,
+    });
   }
 
   clear() {
-    Object.assign(this, { blocks: [], waiting: [], total: 0, style: PLAIN, stays: true, hits: 0, at: null });
+    Object.assign(this, { blocks: [], waiting: [], total: 0, style: PLAIN, autoScroll: true, hits: 0, at: null });
     put(this.body, this.end);
     put(this.end);
     put(this.note);
@@ -143,11 +145,11 @@ class View {
   add(raw) {
     if (!raw.length) return;
     this.waiting.push(...raw);
-    if (this.waiting.length > KEPT) this.waiting = this.waiting.slice(-KEPT);
+    if (this.waiting.length > MAX_LINES) this.waiting = this.waiting.slice(-MAX_LINES);
     this.flush();
   }
 
-  say(text) {
+  showStatus(text) {
     this.draw();
     put(this.end, text);
   }
@@ -156,13 +158,13 @@ class View {
     if (this.waiting.length) put(this.end);
     for (const raw of this.waiting) this.one(raw);
     this.waiting = [];
-    while (this.total > KEPT) {
+    while (this.total > MAX_LINES) {
       const oldest = this.blocks.shift();
       this.total -= oldest.childElementCount;
       oldest.remove();
     }
     this.count();
-    if (this.stays) this.body.scrollTop = this.body.scrollHeight;
+    if (this.autoScroll) this.body.scrollTop = this.body.scrollHeight;
   }
 
   one(raw) {
@@ -171,7 +173,7 @@ class View {
     const [nodes, text, style] = line(rest.slice(rest.lastIndexOf('\r') + 1), this.style);
     this.style = style;
     let block = this.blocks.at(-1);
-    if (!block || block.childElementCount >= BLOCK) {
+    if (!block || block.childElementCount >= BLOCK_LINES) {
       block = h('div.block');
       this.blocks.push(block);
       this.end.before(block);
@@ -183,27 +185,27 @@ class View {
   }
 
   mark(element, text) {
-    const hit = Boolean(this.wanted) && text.includes(this.wanted);
+    const hit = Boolean(this.needle) && text.includes(this.needle);
     element.classList.toggle('hit', hit);
     if (hit) this.hits += 1;
   }
 
   search() {
-    this.wanted = this.input.value.toLowerCase();
+    this.needle = this.input.value.toLowerCase();
     this.hits = 0;
     this.at = null;
     for (const block of this.blocks)
       for (const element of block.children)
         this.mark(element, element.textContent.slice(element.firstChild.textContent.length).toLowerCase());
     this.count();
-    if (this.wanted) this.next(-1);
+    if (this.needle) this.next(-1);
   }
 
   count() {
-    put(this.note, this.wanted ? `${count(this.hits, 'match', 'matches')} in ${count(this.total, 'line')}` : count(this.total, 'line'));
+    put(this.note, this.needle ? `${count(this.hits, 'match', 'matches')} in ${count(this.total, 'line')}` : count(this.total, 'line'));
   }
 
-  /** To the next match, or the one before; begins with the newest. */
+  /** Moves to the next or previous match, starting at the newest. */
   next(step) {
     const hits = [...this.body.querySelectorAll('.hit')];
     if (!hits.length) return;
@@ -211,12 +213,12 @@ class View {
     this.at?.classList.remove('here');
     this.at = hits[at];
     this.at.classList.add('here');
-    this.stays = false;
+    this.autoScroll = false;
     this.at.scrollIntoView({ block: 'center' });
   }
 
   toEnd() {
-    this.stays = true;
+    this.autoScroll = true;
     this.body.scrollTop = this.body.scrollHeight;
   }
 }

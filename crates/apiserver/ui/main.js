@@ -1,13 +1,13 @@
-// Begins: who is the viewer, and may he come in. Then the frame, and in it the page that the address names.
+// The entry point: authenticates the user, then shows the frame and the page for the current URL.
 
-import { connection, hasToken, json, keepPulse, onUnauthorized, useToken } from './api.js';
+import { connection, hasToken, json, startHeartbeat, onUnauthorized, useToken } from './api.js';
 import { put } from './dom.js';
-import { Frame, keptNamespace } from './frame.js';
-import { discover, forgetRights, may, of } from './kinds.js';
+import { Frame, savedNamespace } from './frame.js';
+import { discover, clearPermissions, permissions, findKind } from './kinds.js';
 import { signIn } from './sign_in.js';
 
-/** `mesh ui` prints an address with a token behind `#`, which no server is told. It leaves the address bar at once. */
-function tokenInAddress() {
+/** Takes the token from a `mesh ui` link and removes it from the address bar. Browsers do not send the fragment to the server. */
+function takeTokenFromUrl() {
   const found = /^#token=([\w.~+/=-]+)$/.exec(location.hash);
   if (!found) return;
   history.replaceState(null, '', `${location.pathname}#/`);
@@ -16,18 +16,18 @@ function tokenInAddress() {
 
 async function whoAmI() {
   const body = { apiVersion: 'authentication.k8s.io/v1', kind: 'SelfSubjectReview' };
-  const asked = json('/apis/authentication.k8s.io/v1/selfsubjectreviews', { method: 'POST', body });
-  // Nobody may not even ask who he is.
-  const review = await asked.catch((error) => (error.code === 403 && !hasToken() ? null : Promise.reject(error)));
+  const pending = json('/apis/authentication.k8s.io/v1/selfsubjectreviews', { method: 'POST', body });
+  // Anonymous users cannot create a SelfSubjectReview, so a 403 without a token means "not signed in".
+  const review = await pending.catch((error) => (error.code === 403 && !hasToken() ? null : Promise.reject(error)));
   if (!review) return null;
   const user = review.status.userInfo;
   return user.username === 'system:anonymous' ? null : user;
 }
 
-/** Who may not look everywhere begins where he is at home. */
-async function beginning({ username }) {
-  const kept = keptNamespace();
-  if (kept || (await may())('list', of('core', 'pods'))) return kept;
+/** Returns the initial namespace. A user who cannot list all pods starts in the ServiceAccount's namespace, or in `default`. */
+async function initialNamespace({ username }) {
+  const saved = savedNamespace();
+  if (saved || (await permissions())('list', findKind('core', 'pods'))) return saved;
   return /^system:serviceaccount:([^:]+):/.exec(username)?.[1] || 'default';
 }
 
@@ -35,30 +35,30 @@ let frame = null;
 
 function leave(why) {
   useToken(null);
-  forgetRights();
+  clearPermissions();
   frame?.close();
   frame = null;
   signIn(document.body, { why, enter: begin });
 }
 
-/** Lets in whoever the server knows; the error says why not. */
+/** Shows the dashboard if the server recognizes the user. Returns whether it did, and throws if the request fails. */
 async function begin() {
-  forgetRights();
-  // Who has a token is likely let in: nothing waits for anything else.
-  const early = hasToken() && Promise.all([discover(), may()]);
+  clearPermissions();
+  // A token is probably valid, so load discovery and permissions in parallel with the check.
+  const early = hasToken() && Promise.all([discover(), permissions()]);
   if (early) early.catch(() => {});
   const user = await whoAmI();
   if (!user) return false;
   await (early || discover());
   frame?.close();
   put(document.body);
-  frame = new Frame(user, await beginning(user), leave);
+  frame = new Frame(user, await initialNamespace(user), leave);
   return true;
 }
 
 async function start() {
   sessionStorage.removeItem('mesh.tries');
-  tokenInAddress();
+  takeTokenFromUrl();
   try {
     if (await begin()) return;
     signIn(document.body, { enter: begin });
@@ -73,7 +73,7 @@ async function start() {
   }
 }
 
-onUnauthorized(() => frame && leave('Your credentials have ended. Sign in again and you are back where you were.'));
-window.addEventListener('hashchange', () => location.hash.startsWith('#token=') && (tokenInAddress(), start()));
-keepPulse();
+onUnauthorized(() => frame && leave('Your credentials are no longer valid. Sign in again to return to this page.'));
+window.addEventListener('hashchange', () => location.hash.startsWith('#token=') && (takeTokenFromUrl(), start()));
+startHeartbeat();
 start();

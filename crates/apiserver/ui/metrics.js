@@ -1,18 +1,18 @@
-// What things use, from `metrics.k8s.io` where somebody serves it, and what the server's own metrics tell of the mesh.
+// Resource usage from `metrics.k8s.io`, and membership from the API server's own metrics.
 
 import { json, request } from './api.js';
-import { amount } from './words.js';
+import { amount } from './format.js';
 
 const API = '/apis/metrics.k8s.io/v1beta1';
 
-/** How often use is asked for, in milliseconds: nodes measure no oftener. */
-const EVERY = 10000;
+/** The polling interval in milliseconds. Nodes do not sample more often. */
+const POLL_INTERVAL = 10000;
 
-/** Tells `call` now and then, while anybody looks, until the page is left; `null` where it cannot be had. */
+/** Polls a metrics path while the tab is visible, until `signal` aborts. `call` receives `null` and the error on failure. */
 export function sample(path, call, signal) {
-  const again = async () => {
+  const poll = async () => {
     if (signal.aborted) return;
-    let wait = EVERY;
+    let wait = POLL_INTERVAL;
     if (!document.hidden) {
       try {
         call(await json(`${API}/${path}`, { signal }));
@@ -22,18 +22,18 @@ export function sample(path, call, signal) {
         if (error.code) wait *= 3;
       }
     }
-    setTimeout(again, wait);
+    setTimeout(poll, wait);
   };
-  again();
+  poll();
 }
 
 export const usage = (use) => ({ cpu: amount(use?.cpu), memory: amount(use?.memory) });
 
-/** Why there are no figures, in words. */
-export const missing = (error) =>
-  error?.code === 403 ? 'You may not read metrics.' : 'No figures of use: nobody serves metrics.k8s.io, or has none of this yet.';
+/** Explains why there are no metrics. */
+export const metricsError = (error) =>
+  error?.code === 403 ? 'You do not have permission to read metrics.' : 'No metrics yet, or metrics.k8s.io is unavailable.';
 
-/** Values of one metric: `[labels, value]`. */
+/** Parses the samples of one metric, as `[labels, value]`. */
 function family(text, name) {
   const found = [];
   for (const line of text.split('\n')) {
@@ -44,10 +44,12 @@ function family(text, name) {
   return found;
 }
 
-/** Who votes, who leads, who is heard, as the answering node sees it: `{ members: Map(name -> { role, heard }), leader }`. */
+/** Returns the serving node's view of the cluster: `{ members: Map(name -> { role, reachable }), leader }`. */
 export async function mesh(signal) {
   const text = await (await request('/metrics', { accept: 'text/plain', signal })).text();
-  const members = new Map(family(text, 'mesh_member_heard').map(([{ member, role }, heard]) => [member, { role, heard: heard === 1 }]));
-  const [led] = family(text, 'mesh_consensus_leader');
-  return { members, leader: led?.[0].member };
+  // During an upgrade, a node on 0.1.0 may serve this request, and it only has the old name.
+  const samples = [...family(text, 'mesh_member_heard'), ...family(text, 'mesh_member_reachable')];
+  const members = new Map(samples.map(([{ member, role }, value]) => [member, { role, reachable: value === 1 }]));
+  const [leaderSample] = family(text, 'mesh_consensus_leader');
+  return { members, leader: leaderSample?.[0].member };
 }

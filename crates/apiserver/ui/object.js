@@ -1,11 +1,11 @@
-// One object of any kind: what it is, what happened to it, its YAML, and what its kind has beside that.
+// The page of one object of any kind: summary, events, YAML and kind-specific tabs.
 
-import { buttons, wayBack } from './actions.js';
+import { buttons, listLink } from './actions.js';
 import { json, pathOf, query } from './api.js';
-import { chip, gather, h, put, state, written } from './dom.js';
+import { chip, throttle, h, put, state, userText } from './dom.js';
 import { editor } from './edit.js';
 import { events } from './events.js';
-import { byObject, href, may, of } from './kinds.js';
+import { byObject, href, permissions, findKind } from './kinds.js';
 import { follow, TABLE } from './live.js';
 import { logs } from './logs.js';
 import { nodeState } from './overview.js';
@@ -13,12 +13,12 @@ import { details } from './parts.js';
 import { containers, graphs } from './pod.js';
 import { revisions } from './revisions.js';
 import { terminal } from './terminal.js';
-import { ago, level } from './words.js';
+import { ago, level } from './format.js';
 
-/** Characters from which an annotation is folded. */
-const LONG = 240;
+/** Annotations of this length or more are collapsed. */
+const LONG_ANNOTATION = 240;
 
-/** `[name, label, where it fits, makes it]`; the first is what one sees. */
+/** Each entry is `[name, label, applies to, render]`. The first is the default tab. */
 const TABS = [
   ['', 'Summary', () => true, summary],
   ['logs', 'Logs', (kind) => kind.kind === 'Pod', ({ object, signal, rest }) => logs({ pod: object, signal, container: rest })],
@@ -31,7 +31,7 @@ const TABS = [
 export function objectPage({ signal }, kind, namespace, name, tab = '', rest = '') {
   const head = { state: h('span'), actions: h('div.actions') };
   const body = h('div.fills');
-  const tabs = TABS.filter(([, , fits]) => fits(kind)).map(([id, label]) =>
+  const tabs = TABS.filter(([, , applies]) => applies(kind)).map(([id, label]) =>
     h('a', { href: href(kind, namespace, name, id), 'aria-current': id === tab && 'page' }, label),
   );
   const it = { kind, namespace, name, signal, rest, object: null, listeners: new Set() };
@@ -45,20 +45,20 @@ export function objectPage({ signal }, kind, namespace, name, tab = '', rest = '
       buttons(it).then((all) => signal.aborted || put(head.actions, all));
     }
     if (first) put(body, (TABS.find(([id]) => id === tab) || TABS[0])[3](it));
-    else it.listeners.forEach((tell) => tell());
+    else it.listeners.forEach((listener) => listener());
   };
   follow(pathOf(kind, namespace), name, { signal, changed, watched: kind.verbs.includes('watch') });
-  const way = h(
-    'nav.way',
-    { 'aria-label': 'Where this is' },
-    wayBack(kind),
-    kind.namespaced && [h('span', ' / '), h('a', { href: href(of('core', 'namespaces'), '', namespace) }, namespace)],
+  const breadcrumbs = h(
+    'nav.breadcrumbs',
+    { 'aria-label': 'Breadcrumbs' },
+    listLink(kind),
+    kind.namespaced && [h('span', ' / '), h('a', { href: href(findKind('core', 'namespaces'), '', namespace) }, namespace)],
   );
   return h(
     'div.page.fills',
-    way,
+    breadcrumbs,
     h('header.title', h('h1', name), head.state, h('span.space'), head.actions),
-    h('nav.tabs', { 'aria-label': 'Parts' }, tabs),
+    h('nav.tabs', { 'aria-label': 'Tabs' }, tabs),
     body,
   );
 }
@@ -67,20 +67,20 @@ function absent(it, live, head, body) {
   if (live.phase === 'loading') return put(body, h('p.quiet', 'Loading…'));
   if (live.phase === 'stale') return undefined;
   const text =
-    live.phase === 'refused'
+    live.phase === 'denied'
       ? live.error.message
       : it.object
         ? `${it.name} was deleted.`
-        : `There is no ${it.kind.kind} ${it.name}${it.namespace ? ` in ${it.namespace}` : ''}.`;
+        : `${it.kind.kind} ${it.name} was not found${it.namespace ? ` in ${it.namespace}` : ''}.`;
   put(head.state);
   put(head.actions);
-  if (it.object && live.phase !== 'refused') return put(head.state, state('bad', 'deleted'));
+  if (it.object && live.phase !== 'denied') return put(head.state, state('bad', 'deleted'));
   return put(body, h('p.empty', text));
 }
 
-/** What an object says of itself in a word. */
+/** Renders an object's status in a word or two. */
 function stateOf(kind, object, live) {
-  if (live.phase === 'stale') return state('wait', 'as it was');
+  if (live.phase === 'stale') return state('wait', 'out of date');
   if (object.metadata.deletionTimestamp) return state('wait', 'Terminating');
   if (kind.kind === 'Node') return nodeState(object);
   const { status = {} } = object;
@@ -103,40 +103,40 @@ function stateOf(kind, object, live) {
 }
 
 function yamlOf(it) {
-  const place = h('div.fills');
-  may(it.namespace).then((allowed) => {
+  const container = h('div.fills');
+  permissions(it.namespace).then((allowed) => {
     const why = allowed('update', it.kind, { name: it.name })
       ? null
-      : `You may not update ${it.kind.resource}${it.namespace ? ` in ${it.namespace}` : ''}`;
-    if (!it.signal.aborted) put(place, editor({ ...it, why }));
+      : `You do not have permission to update ${it.kind.resource}${it.namespace ? ` in ${it.namespace}` : ''}`;
+    if (!it.signal.aborted) put(container, editor({ ...it, why }));
   });
-  return place;
+  return container;
 }
 
 function summary(it) {
   const { kind, signal } = it;
-  const parts = { facts: h('section'), own: h('div'), cells: h('section') };
+  const parts = { metadataSection: h('section'), own: h('div'), cells: h('section') };
   let uses = new Map();
-  const draw = gather(() => {
+  const draw = throttle(() => {
     if (signal.aborted) return;
-    put(parts.facts, facts(it.object));
+    put(parts.metadataSection, metadataSection(it.object));
     if (kind.kind === 'Pod') put(parts.own, containers(it.object, uses));
   });
   it.listeners.add(draw);
   draw();
   const charts = kind.kind === 'Pod' && graphs(it.object, (found) => ((uses = found), draw()), signal);
   cellsOf(it, parts.cells);
-  return h('div.summary', parts.own, charts, details(it), parts.cells, parts.facts, h('h2', 'Latest events'), events(it, 8));
+  return h('div.summary', parts.own, charts, details(it), parts.cells, parts.metadataSection, h('h2', 'Latest events'), events(it, 8));
 }
 
-/** Long ones, which programs write for themselves, are folded. */
+/** Renders an annotation. Long ones are usually machine-generated, so they are collapsed. */
 function annotation([name, value]) {
-  if (value.length < LONG) return h('div.annotation', h('span.key', name), h('span.value', written(value)));
+  if (value.length < LONG_ANNOTATION) return h('div.annotation', h('span.key', name), h('span.value', userText(value)));
   return h('details.annotation', h('summary', h('span.key', name)), value);
 }
 
-/** Labels, annotations, owners and conditions. */
-function facts(object) {
+/** Renders labels, annotations, owners and conditions. */
+function metadataSection(object) {
   const { labels = {}, annotations = {}, ownerReferences = [], creationTimestamp, finalizers = [] } = object.metadata;
   const rows = [
     ['Created', [creationTimestamp?.replace('T', ' '), h('span.quiet', ` ${ago(creationTimestamp)} ago`)]],
@@ -176,7 +176,7 @@ function facts(object) {
           h('td', one.status),
           h('td', one.reason),
           h('td.message', one.message),
-          h('td.figure.end', ago(one.lastTransitionTime)),
+          h('td.number.end', ago(one.lastTransitionTime)),
         ),
       );
   return [
@@ -206,18 +206,18 @@ function facts(object) {
   ];
 }
 
-/** What `kubectl get -o wide` says: all that is known of kinds that nobody here knows. */
-async function cellsOf({ kind, namespace, name, signal }, place) {
+/** Shows the columns of `kubectl get -o wide`, which also work for kinds that the dashboard does not know. */
+async function cellsOf({ kind, namespace, name, signal }, container) {
   if (kind.kind === 'Pod' || kind.kind === 'Node') return;
   const table = await json(pathOf(kind, namespace) + query({ fieldSelector: `metadata.name=${name}` }), { accept: TABLE, signal }).catch(
     () => null,
   );
   const cells = table?.rows?.[0]?.cells;
   if (!cells) return;
-  const told = table.columnDefinitions.flatMap((column, at) => {
+  const entries = table.columnDefinitions.flatMap((column, at) => {
     const value = cells[at];
     if (['Name', 'Age'].includes(column.name) || value === null || value === '' || value === '<none>') return [];
-    return [h('dt', { title: column.description }, column.name), h('dd', written(value))];
+    return [h('dt', { title: column.description }, column.name), h('dd', userText(value))];
   });
-  if (told.length) put(place, h('dl.facts', told));
+  if (entries.length) put(container, h('dl.facts', entries));
 }

@@ -1,13 +1,13 @@
-// Quick search: pages, kinds, namespaces, objects by name, and what one can do. Opens with `/`.
+// Quick search for pages, kinds, namespaces, objects and actions. Opens with `/`.
 
 import { json, pathOf, query } from './api.js';
 import { dialog } from './dialog.js';
 import { h, put } from './dom.js';
-import { href, isCustom, listed, may, of, plural } from './kinds.js';
+import { href, isCustom, listed, permissions, findKind, plural } from './kinds.js';
 import { editNew } from './create.js';
 import { nextTheme } from './frame.js';
 
-/** Kinds whose objects are found by name. */
+/** The kinds whose objects can be found by name. */
 const SEARCHED = [
   ['', 'pods'],
   ['apps', 'deployments'],
@@ -21,65 +21,65 @@ const SEARCHED = [
   ['networking.k8s.io', 'ingresses'],
 ];
 
-/** Objects of one kind that are looked through, and results shown. */
-const READ = 2000;
-const SHOWN = 60;
+/** Maximum number of objects fetched per kind, and of results shown. */
+const MAX_OBJECTS = 2000;
+const MAX_RESULTS = 60;
 
-/** How long the names are gone by, in milliseconds. */
-const AGE = 20000;
+/** How long object names are cached, in milliseconds. */
+const CACHE_TIME = 20000;
 
 const NAMES = 'application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1';
 
-let known = { at: 0 };
+let cache = { at: 0 };
 
 async function names(namespace) {
-  if (known.namespace === namespace && Date.now() - known.at < AGE) return known.found;
-  const allowed = await may(namespace);
-  const wanted = SEARCHED.map(([group, resource]) => of(group, resource)).filter((kind) => kind && allowed('list', kind));
+  if (cache.namespace === namespace && Date.now() - cache.at < CACHE_TIME) return cache.found;
+  const allowed = await permissions(namespace);
+  const searchable = SEARCHED.map(([group, resource]) => findKind(group, resource)).filter((kind) => kind && allowed('list', kind));
   const read = async (kind) => {
-    const list = await json(pathOf(kind, namespace) + query({ limit: READ }), { accept: NAMES });
+    const list = await json(pathOf(kind, namespace) + query({ limit: MAX_OBJECTS }), { accept: NAMES });
     return list.items.map(({ metadata }) => ({
-      what: metadata.name,
+      label: metadata.name,
       where: metadata.namespace,
       kind: kind.kind,
       go: () => (location.hash = href(kind, metadata.namespace, metadata.name)),
     }));
   };
-  const found = (await Promise.all(wanted.map((kind) => read(kind).catch(() => [])))).flat();
-  known = { at: Date.now(), namespace, found };
+  const found = (await Promise.all(searchable.map((kind) => read(kind).catch(() => [])))).flat();
+  cache = { at: Date.now(), namespace, found };
   return found;
 }
 
-function places(frame) {
+function staticEntries(frame) {
   const pages = [
     ['Overview', '#/'],
     ['All workloads', '#/workloads'],
-    ['Every kind', '#/kinds'],
+    ['All kinds', '#/kinds'],
   ];
   return [
-    ...pages.map(([what, hash]) => ({ what, kind: 'page', go: () => (location.hash = hash) })),
+    ...pages.map(([label, hash]) => ({ label, kind: 'page', go: () => (location.hash = hash) })),
     ...listed().map((kind) => ({
-      what: plural(kind),
-      also: [...kind.short, kind.resource].join(' '),
+      label: plural(kind),
+      aliases: [...kind.short, kind.resource].join(' '),
       where: isCustom(kind) ? kind.group : '',
       kind: 'kind',
       go: () => (location.hash = href(kind)),
     })),
-    { what: 'All namespaces', kind: 'namespace', go: () => frame.choose('') },
-    ...frame.namespaces.map((name) => ({ what: name, kind: 'namespace', go: () => frame.choose(name) })),
-    { what: 'Create from YAML', kind: 'action', go: () => editNew(frame) },
-    { what: 'Change the colours', kind: 'action', go: nextTheme },
-    { what: 'Sign out', kind: 'action', go: () => frame.leave() },
+    { label: 'All namespaces', kind: 'namespace', go: () => frame.choose('') },
+    ...frame.namespaces.map((name) => ({ label: name, kind: 'namespace', go: () => frame.choose(name) })),
+    { label: 'Create from YAML', kind: 'action', go: () => editNew(frame) },
+    { label: 'Switch theme', kind: 'action', go: nextTheme },
+    { label: 'Sign out', kind: 'action', go: () => frame.leave() },
   ];
 }
 
-/** Lower is better: the whole name, its beginning, a part of it; `null` where a word is missing. */
-function rank(entry, words) {
-  const name = entry.what.toLowerCase();
-  const all = `${name} ${entry.also || ''} ${entry.where || ''} ${entry.kind}`.toLowerCase();
-  if (!words.every((word) => all.includes(word))) return null;
-  const [first] = words;
-  const short = (entry.also || '').split(' ').includes(first);
+/** Ranks an entry; lower is better. An exact name beats a prefix, which beats a substring. Returns `null` if a term does not match. */
+function rank(entry, terms) {
+  const name = entry.label.toLowerCase();
+  const all = `${name} ${entry.aliases || ''} ${entry.where || ''} ${entry.kind}`.toLowerCase();
+  if (!terms.every((term) => all.includes(term))) return null;
+  const [first] = terms;
+  const short = (entry.aliases || '').split(' ').includes(first);
   return (
     (name === first || short ? 0 : name.startsWith(first) ? 1 : name.includes(first) ? 2 : 3) +
     (['kind', 'page'].includes(entry.kind) ? 0 : 0.5)
@@ -97,7 +97,7 @@ export function palette(frame) {
     'aria-expanded': 'true',
     'aria-controls': 'found',
     'aria-label': 'Search',
-    placeholder: 'A name, a kind, a namespace…',
+    placeholder: 'Search by name, kind or namespace…',
     autocomplete: 'off',
     spellcheck: 'false',
   });
@@ -111,21 +111,21 @@ export function palette(frame) {
     input.setAttribute('aria-activedescendant', `found-${at}`);
   };
   const show = () => {
-    const words = input.value.toLowerCase().split(/\s+/).filter(Boolean);
-    const all = [...places(frame), ...(words.length ? objects : [])];
-    const ranked = all.map((entry) => [words.length ? rank(entry, words) : 0, entry]).filter(([score]) => score !== null);
+    const terms = input.value.toLowerCase().split(/\s+/).filter(Boolean);
+    const all = [...staticEntries(frame), ...(terms.length ? objects : [])];
+    const ranked = all.map((entry) => [terms.length ? rank(entry, terms) : 0, entry]).filter(([score]) => score !== null);
     found = ranked
       .sort(([a], [b]) => a - b)
-      .slice(0, SHOWN)
+      .slice(0, MAX_RESULTS)
       .map(([, entry]) => entry);
     const item = (entry, index) =>
       h(
         'li',
         { id: `found-${index}`, role: 'option', onclick: () => take(entry) },
-        h('span', entry.what),
+        h('span', entry.label),
         h('span.quiet', [entry.where, entry.kind].filter(Boolean).join(' · ')),
       );
-    put(list, found.length ? found.map(item) : h('li.quiet', 'Nothing by that name.'));
+    put(list, found.length ? found.map(item) : h('li.quiet', 'No results.'));
     select(0);
   };
   input.addEventListener('input', show);

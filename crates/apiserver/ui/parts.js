@@ -1,22 +1,22 @@
-// What some kinds show of themselves: the pods of a workload, Service or node, the data of a ConfigMap or Secret.
+// Kind-specific sections of an object's page: the pods of a workload, Service or node, and the data of a ConfigMap or Secret.
 
 import { pathOf } from './api.js';
 import { button, h, put, state } from './dom.js';
-import { href, of } from './kinds.js';
+import { href, findKind } from './kinds.js';
 import { Live } from './live.js';
 import { meter } from './overview.js';
-import { ago, amount, bytes, compare, cores, count, level } from './words.js';
+import { ago, amount, bytes, compare, cores, count, level } from './format.js';
 import { dump } from './yaml.js';
 
-/** Pods that are listed on another object's page. */
-const NAMED = 100;
+/** Maximum number of pods listed on another object's page. */
+const MAX_LISTED = 100;
 
-/** `app=web,tier in (a,b)`, as a request has it. */
+/** Formats a label selector for a request, such as `app=web,tier in (a,b)`. */
 export function selectorText(selector) {
   const { matchLabels = {}, matchExpressions = [] } = selector || {};
-  const words = { In: 'in', NotIn: 'notin' };
+  const operators = { In: 'in', NotIn: 'notin' };
   const one = ({ key, operator, values = [] }) =>
-    operator === 'Exists' ? key : operator === 'DoesNotExist' ? `!${key}` : `${key} ${words[operator]} (${values.join()})`;
+    operator === 'Exists' ? key : operator === 'DoesNotExist' ? `!${key}` : `${key} ${operators[operator]} (${values.join()})`;
   return [...Object.entries(matchLabels).map(([key, value]) => `${key}=${value}`), ...matchExpressions.map(one)].join();
 }
 
@@ -28,7 +28,7 @@ function podsOf({ kind, object, name }) {
   return own && kind.kind !== 'NetworkPolicy' && selectorText(own) ? { labelSelector: selectorText(own) } : null;
 }
 
-/** What is special to this object's kind; nothing where there is nothing. */
+/** Renders the kind-specific section, or returns `null` if the kind has none. */
 export function details(it) {
   const select = podsOf(it);
   if (select) return pods(it, select);
@@ -36,13 +36,13 @@ export function details(it) {
   return it.kind.kind === 'Pod' || it.kind.resource === 'events' ? null : content(it);
 }
 
-/** What it says, of kinds that nobody here knows. */
+/** Renders the top-level fields of a kind that has no dedicated section. */
 function content(it) {
-  const place = h('section');
+  const section = h('section');
   const draw = () => {
     const { apiVersion, kind, metadata, status, ...rest } = it.object;
     put(
-      place,
+      section,
       h(
         'dl.data',
         Object.entries(rest).map(([name, value]) => [h('dt', name), h('dd', h('pre', dump(value)))]),
@@ -51,18 +51,18 @@ function content(it) {
   };
   it.listeners.add(draw);
   draw();
-  return place;
+  return section;
 }
 
 function pods({ kind, namespace, object, signal }, select) {
-  const place = h('section', h('h2', 'Pods'), h('p.quiet', 'Loading…'));
-  const own = of('core', 'pods');
+  const section = h('section', h('h2', 'Pods'), h('p.quiet', 'Loading…'));
+  const own = findKind('core', 'pods');
   const node = kind.kind === 'Node';
   const draw = (live) => {
-    if (live.phase === 'refused') return put(place, h('h2', 'Pods'), h('p.quiet', 'You may not list them.'));
+    if (live.phase === 'denied') return put(section, h('h2', 'Pods'), h('p.quiet', 'You do not have permission to list pods.'));
     const all = [...live.items.values()].sort((a, b) => compare(a.object.metadata.name, b.object.metadata.name));
     const at = (name) => live.columns.findIndex((column) => column.name === name);
-    const rows = all.slice(0, NAMED).map((row) => {
+    const rows = all.slice(0, MAX_LISTED).map((row) => {
       const { name, namespace: space, creationTimestamp } = row.object.metadata;
       const where = row.cells[at('Node')];
       return h(
@@ -70,17 +70,17 @@ function pods({ kind, namespace, object, signal }, select) {
         h('th', { scope: 'row' }, h('a', { href: href(own, space, name) }, name)),
         node && h('td', space),
         h('td', state(level(row.cells[at('Status')]), row.cells[at('Status')])),
-        h('td.figure', row.cells[at('Ready')]),
-        h('td.figure', row.cells[at('Restarts')]),
-        !node && h('td', where && where !== '<none>' && h('a', { href: href(of('core', 'nodes'), '', where) }, where)),
-        h('td.figure', row.cells[at('IP')]),
-        h('td.figure.end', ago(creationTimestamp)),
+        h('td.number', row.cells[at('Ready')]),
+        h('td.number', row.cells[at('Restarts')]),
+        !node && h('td', where && where !== '<none>' && h('a', { href: href(findKind('core', 'nodes'), '', where) }, where)),
+        h('td.number', row.cells[at('IP')]),
+        h('td.number.end', ago(creationTimestamp)),
       );
     });
     const heads = ['Name', ...(node ? ['Namespace'] : []), 'State', 'Ready', 'Restarts', ...(node ? [] : ['Node']), 'IP', 'Age'];
     return put(
-      place,
-      h('h2', 'Pods', h('span.count', all.length > NAMED ? `${NAMED} of ${all.length}` : all.length)),
+      section,
+      h('h2', 'Pods', h('span.count', all.length > MAX_LISTED ? `${MAX_LISTED} of ${all.length}` : all.length)),
       all.length
         ? h(
             'div.scrolls',
@@ -100,20 +100,20 @@ function pods({ kind, namespace, object, signal }, select) {
     );
   };
   new Live(pathOf(own, node ? '' : namespace), { select, signal, changed: draw });
-  return node ? [requested(object, select, signal), place] : place;
+  return node ? [requested(object, select, signal), section] : section;
 }
 
-/** How much of a node its pods have asked for. */
+/** Renders the resource requests of a node's pods against its allocatable resources. */
 function requested(node, select, signal) {
-  const place = h('section');
+  const section = h('section');
   const draw = (live) => {
-    if (live.phase === 'refused') return;
+    if (live.phase === 'denied') return;
     const running = [...live.items.values()].filter((pod) => !['Succeeded', 'Failed'].includes(pod.status?.phase));
     const sum = (name) =>
       running.reduce((all, pod) => all + pod.spec.containers.reduce((own, one) => own + amount(one.resources?.requests?.[name]), 0), 0);
     const [cpu, memory] = [amount(node.status.allocatable?.cpu), amount(node.status.allocatable?.memory)];
     put(
-      place,
+      section,
       h('h2', 'Requested'),
       h(
         'dl.facts',
@@ -129,8 +129,8 @@ function requested(node, select, signal) {
       ),
     );
   };
-  new Live(pathOf(of('core', 'pods')), { table: false, select, signal, changed: draw });
-  return place;
+  new Live(pathOf(findKind('core', 'pods')), { table: false, select, signal, changed: draw });
+  return section;
 }
 
 const decoded = (text) => {
@@ -138,13 +138,13 @@ const decoded = (text) => {
   try {
     return new TextDecoder('utf-8', { fatal: true }).decode(raw);
   } catch {
-    return `(${count(raw.length, 'byte')} that are no text)`;
+    return `(${count(raw.length, 'byte')} of binary data)`;
   }
 };
 
-/** Keys and values; a Secret's are covered until somebody asks for one. */
+/** Renders keys and values. A Secret's values are hidden until the user reveals them. */
 function data(it) {
-  const place = h('section');
+  const section = h('section');
   const secret = it.kind.kind === 'Secret';
   const open = new Set();
   const draw = () => {
@@ -153,10 +153,10 @@ function data(it) {
     const value = (key, text) => {
       if (!secret) return h('pre', text);
       const toggle = () => (open.has(key) ? open.delete(key) : open.add(key), draw());
-      return [open.has(key) && h('pre', decoded(text)), button(open.has(key) ? 'Cover' : 'Show', toggle)];
+      return [open.has(key) && h('pre', decoded(text)), button(open.has(key) ? 'Hide' : 'Show', toggle)];
     };
     put(
-      place,
+      section,
       h('h2', 'Data'),
       entries.length + binary.length
         ? h(
@@ -169,5 +169,5 @@ function data(it) {
   };
   it.listeners.add(draw);
   draw();
-  return place;
+  return section;
 }

@@ -1,13 +1,13 @@
-// What a pod's page shows beside what every object's does: its containers, and what they use.
+// The pod-specific part of an object's page: its containers and their resource usage.
 
 import { Chart } from './chart.js';
 import { h, put, state } from './dom.js';
-import { href, may, of } from './kinds.js';
+import { href, permissions, findKind } from './kinds.js';
 import { containersOf } from './logs.js';
-import { missing, sample, usage } from './metrics.js';
-import { ago, amount, bytes, cores, level } from './words.js';
+import { metricsError, sample, usage } from './metrics.js';
+import { ago, amount, bytes, cores, level } from './format.js';
 
-/** A container's state in a word, and what there is to say about it. */
+/** Returns a container's state as `[level, label, detail]`. */
 function stateOf(status) {
   if (!status) return ['wait', 'Waiting', ''];
   const { running, terminated, waiting } = status.state || {};
@@ -15,7 +15,7 @@ function stateOf(status) {
     return [
       status.ready || !('ready' in status) ? 'ok' : 'wait',
       status.ready ? 'Running' : 'Running, not ready',
-      `since ${ago(running.startedAt)}`,
+      `for ${ago(running.startedAt)}`,
     ];
   if (terminated) {
     const word = terminated.reason || 'Terminated';
@@ -29,10 +29,10 @@ function stateOf(status) {
   return [level(word) === 'none' ? 'wait' : level(word), word, waiting?.message || ''];
 }
 
-function lastEnd(status) {
+function lastTermination(status) {
   const ended = status?.lastState?.terminated;
   return ended
-    ? `last ended ${ago(ended.finishedAt)} ago: ${ended.reason || 'Terminated'}, exit code ${ended.exitCode}${ended.message ? `, ${ended.message}` : ''}`
+    ? `last terminated ${ago(ended.finishedAt)} ago: ${ended.reason || 'Terminated'}, exit code ${ended.exitCode}${ended.message ? `, ${ended.message}` : ''}`
     : '';
 }
 
@@ -42,7 +42,7 @@ const resources = (container) => {
   return ['cpu', 'memory'].map(one).filter(Boolean).join(', ');
 };
 
-/** The containers, as they are. `uses`: what each uses now. */
+/** Renders the table of containers. `uses` maps each container's name to its current usage. */
 export function containers(pod, uses) {
   const { status = {}, spec, metadata } = pod;
   const statuses = [
@@ -50,7 +50,7 @@ export function containers(pod, uses) {
     ...(status.initContainerStatuses || []),
     ...(status.ephemeralContainerStatuses || []),
   ];
-  const pods = of('core', 'pods');
+  const pods = findKind('core', 'pods');
   const rows = containersOf(pod).map((container) => {
     const own = statuses.find((one) => one.name === container.name);
     const [how, word, more] = stateOf(own);
@@ -62,10 +62,10 @@ export function containers(pod, uses) {
     return h(
       'tr',
       h('th', { scope: 'row' }, container.name, init && h('span.count', container.restartPolicy === 'Always' ? 'sidecar' : 'init')),
-      h('td', state(how, word), more && h('div.quiet.small', more), h('div.quiet.small', lastEnd(own))),
-      h('td.figure.end', own?.restartCount ?? 0),
-      h('td.figure.end', use ? cores(use.cpu) : '–'),
-      h('td.figure.end', use ? bytes(use.memory) : '–'),
+      h('td', state(how, word), more && h('div.quiet.small', more), h('div.quiet.small', lastTermination(own))),
+      h('td.number.end', own?.restartCount ?? 0),
+      h('td.number.end', use ? cores(use.cpu) : '–'),
+      h('td.number.end', use ? bytes(use.memory) : '–'),
       h('td', h('div.image', container.image), h('div.quiet.small', [ports, resources(container)].filter(Boolean).join(' · '))),
       h('td.end', link('logs', 'Logs'), ' ', link('terminal', 'Terminal')),
     );
@@ -95,30 +95,30 @@ export function containers(pod, uses) {
   );
 }
 
-/** Graphs, and the figures for [`containers`]; `told` is called with each new reading. */
-export function graphs(pod, told, signal) {
+/** Renders the CPU and memory charts. Calls `onSample` with each container's usage, for `containers`. */
+export function graphs(pod, onSample, signal) {
   const total = (name) => {
     const all = (pod.spec.containers || []).map((container) => container.resources?.limits?.[name]);
     return all.every(Boolean) ? all.reduce((sum, one) => sum + amount(one), 0) : undefined;
   };
   const [cpu, memory] = [new Chart('CPU', cores, total('cpu')), new Chart('Memory', bytes, total('memory'))];
-  const place = h('div.charts', cpu.element, memory.element);
+  const section = h('div.charts', cpu.element, memory.element);
   const { namespace, name } = pod.metadata;
   const draw = (found, error) => {
     const all = (found?.containers || []).map((one) => [one.name, usage(one.usage)]);
     if (!all.length) {
-      if (!cpu.points.length) put(place, h('p.quiet', missing(error)));
+      if (!cpu.points.length) put(section, h('p.quiet', metricsError(error)));
       return;
     }
-    if (!cpu.element.isConnected) put(place, cpu.element, memory.element);
+    if (!cpu.element.isConnected) put(section, cpu.element, memory.element);
     cpu.add(all.reduce((sum, [, use]) => sum + use.cpu, 0));
     memory.add(all.reduce((sum, [, use]) => sum + use.memory, 0));
-    told(new Map(all));
+    onSample(new Map(all));
   };
-  may(namespace).then((allowed) => {
+  permissions(namespace).then((allowed) => {
     if (allowed('get', { group: 'metrics.k8s.io', resource: 'pods' }, { name }))
       sample(`namespaces/${namespace}/pods/${name}`, draw, signal);
-    else put(place, h('p.quiet', missing({ code: 403 })));
+    else put(section, h('p.quiet', metricsError({ code: 403 })));
   });
-  return place;
+  return section;
 }

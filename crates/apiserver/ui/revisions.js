@@ -1,21 +1,21 @@
-// What a Deployment was before, and the way back, as `kubectl rollout undo` goes it.
+// A Deployment's revision history, and rollback as in `kubectl rollout undo`.
 
 import { pathOf, request } from './api.js';
-import { ask } from './dialog.js';
+import { confirmAction } from './dialog.js';
 import { diff } from './diff.js';
 import { button, h, put, state } from './dom.js';
-import { may, of } from './kinds.js';
+import { permissions, findKind } from './kinds.js';
 import { Live } from './live.js';
 import { selectorText } from './parts.js';
-import { ago } from './words.js';
+import { ago } from './format.js';
 import { dump } from './yaml.js';
 
 const REVISION = 'deployment.kubernetes.io/revision';
 const CAUSE = 'kubernetes.io/change-cause';
 const HASH = 'pod-template-hash';
 
-/** Annotations that are the Deployment's own, whichever revision it is at. */
-const KEPT = [
+/** Annotations that a rollback keeps from the Deployment instead of copying them from the ReplicaSet. */
+const PRESERVED = [
   'kubectl.kubernetes.io/last-applied-configuration',
   REVISION,
   'deployment.kubernetes.io/revision-history',
@@ -24,9 +24,10 @@ const KEPT = [
   'deprecated.deployment.rollback.to',
 ];
 
-const pick = (annotations, kept) => Object.fromEntries(Object.entries(annotations || {}).filter(([name]) => KEPT.includes(name) === kept));
+const pick = (annotations, preserved) =>
+  Object.fromEntries(Object.entries(annotations || {}).filter(([name]) => PRESERVED.includes(name) === preserved));
 
-/** The template that a ReplicaSet came from. */
+/** Returns the pod template that a ReplicaSet was created from. */
 function template(set) {
   const copy = structuredClone(set.spec.template);
   delete copy.metadata?.labels?.[HASH];
@@ -40,48 +41,50 @@ function undo({ kind, object }, set) {
   const now = structuredClone(object.spec.template);
   delete now.metadata?.creationTimestamp;
   const body = [
-    // Whoever changed it meanwhile is not run over.
+    // Fail instead of overwriting a concurrent change to the template.
     { op: 'test', path: '/spec/template', value: object.spec.template },
     { op: 'replace', path: '/spec/template', value: template(set) },
     { op: 'replace', path: '/metadata/annotations', value: { ...pick(annotations, true), ...pick(set.metadata.annotations, false) } },
   ];
-  ask(`Roll ${name} back to revision ${number}?`, {
-    fields: [diff(dump(now), dump(template(set))) || h('p.quiet', 'Its pods would be the same.')],
+  confirmAction(`Roll ${name} back to revision ${number}?`, {
+    fields: [diff(dump(now), dump(template(set))) || h('p.quiet', 'The pod template is identical.')],
     verb: 'Roll back',
     run: () => request(pathOf(kind, namespace, name), { method: 'PATCH', type: 'application/json-patch+json', body }),
-    done: `${name} goes back to revision ${number}.`,
+    done: `Rolling ${name} back to revision ${number}.`,
   });
 }
 
 export function revisions(it) {
   const { object, namespace, signal, kind } = it;
-  const place = h('div.scrolls', h('p.quiet', 'Loading…'));
+  const section = h('div.scrolls', h('p.quiet', 'Loading…'));
   let allowed = () => true;
   const changed = (live) => {
-    if (live.phase === 'refused') return put(place, h('p.quiet', live.error.message));
+    if (live.phase === 'denied') return put(section, h('p.quiet', live.error.message));
     const own = [...live.items.values()].filter((set) => set.metadata.ownerReferences?.some((owner) => owner.uid === object.metadata.uid));
     const newest = it.object.metadata.annotations?.[REVISION];
-    const why = allowed('patch', kind, { name: object.metadata.name }) ? null : `You may not patch deployments in ${namespace}`;
+    const why = allowed('patch', kind, { name: object.metadata.name })
+      ? null
+      : `You do not have permission to patch deployments in ${namespace}`;
     const rows = own
       .sort((a, b) => b.metadata.annotations?.[REVISION] - a.metadata.annotations?.[REVISION])
       .map((set) => {
         const number = set.metadata.annotations?.[REVISION];
         return h(
           'tr',
-          h('th.figure', { scope: 'row' }, number),
+          h('th.number', { scope: 'row' }, number),
           h('td', number === newest ? state('ok', 'current') : ''),
           h(
             'td',
             set.spec.template.spec.containers.map((container) => h('div', container.image)),
           ),
-          h('td.figure', `${set.status?.readyReplicas || 0} of ${set.spec.replicas}`),
+          h('td.number', `${set.status?.readyReplicas || 0} of ${set.spec.replicas}`),
           h('td', set.metadata.annotations?.[CAUSE]),
-          h('td.figure.end', ago(set.metadata.creationTimestamp)),
+          h('td.number.end', ago(set.metadata.creationTimestamp)),
           h('td.end', number !== newest && button('Roll back…', () => undo(it, set), { why })),
         );
       });
     return put(
-      place,
+      section,
       h(
         'table',
         h(
@@ -97,16 +100,16 @@ export function revisions(it) {
       ),
     );
   };
-  const live = new Live(pathOf(of('apps', 'replicasets'), namespace), {
+  const live = new Live(pathOf(findKind('apps', 'replicasets'), namespace), {
     table: false,
     select: { labelSelector: selectorText(object.spec.selector) },
     signal,
     changed,
   });
-  may(namespace).then((answer) => {
-    allowed = answer;
+  permissions(namespace).then((check) => {
+    allowed = check;
     changed(live);
   });
   it.listeners.add(() => changed(live));
-  return place;
+  return section;
 }

@@ -1,13 +1,13 @@
-// A terminal without a window: bytes in, rows of characters out. Enough of xterm for shells, pagers, editors and `top`.
-// Spec: https://invisible-island.net/xterm/ctlseqs/ctlseqs.html. Left out: mouse, sixel, left and right margins. Main type: Screen.
+// A terminal emulator without a display: text in, rows of cells out. Implements enough of xterm for shells, pagers, editors and `top`.
+// Spec: https://invisible-island.net/xterm/ctlseqs/ctlseqs.html. Not supported: mouse, sixel, left and right margins.
 
 import { PLAIN, restyle } from './ansi.js';
 
-/** Rows that have left the screen and are kept. */
-const KEPT = 2000;
+/** The number of scrollback rows. */
+const SCROLLBACK_ROWS = 2000;
 
-/** Longest sequence; what is longer is thrown away. */
-const LONGEST = 4096;
+/** Maximum length of an escape sequence. Longer ones are discarded. */
+const MAX_SEQUENCE = 4096;
 
 const LINES = {
   j: '┘',
@@ -36,19 +36,19 @@ const LINES = {
 
 const WIDE =
   /[\u1100-\u115f\u2e80-\u303e\u3041-\ua4cf\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe6f\uff00-\uff60\uffe0-\uffe6]|\p{Emoji_Presentation}/u;
-const JOINED = /^[\p{Mn}\u200d\ufe0f]$/u;
+const COMBINING = /^[\p{Mn}\u200d\ufe0f]$/u;
 
 const BLANK = Object.freeze([' ', PLAIN]);
 
 export class Screen {
-  past = [];
+  scrollback = [];
   modes = { wrap: true, cursor: true };
   style = PLAIN;
   rest = '';
 
-  /** `answer` takes what the terminal itself says, such as where its cursor is. */
-  constructor(columns, rows, answer) {
-    Object.assign(this, { columns, rows, answer, x: 0, y: 0, top: 0, bottom: rows - 1, saved: null });
+  /** `reply` receives the terminal's responses to queries, such as the cursor position. */
+  constructor(columns, rows, reply) {
+    Object.assign(this, { columns, rows, reply, x: 0, y: 0, top: 0, bottom: rows - 1, saved: null });
     this.grid = Array.from({ length: rows }, () => this.blank());
     this.other = null;
   }
@@ -64,7 +64,7 @@ export class Screen {
     this.grid = fit(this.grid);
     if (this.other) this.other.grid = fit(this.other.grid);
     while (this.grid.length > rows) {
-      // Empty rows below the cursor go first.
+      // Remove the rows below the cursor first.
       if (this.y < this.grid.length - 1) this.grid.pop();
       else {
         this.keep(this.grid.shift());
@@ -77,8 +77,8 @@ export class Screen {
 
   keep(row) {
     if (this.other) return;
-    this.past.push(row);
-    if (this.past.length > KEPT + 500) this.past.splice(0, 500);
+    this.scrollback.push(row);
+    if (this.scrollback.length > SCROLLBACK_ROWS + 500) this.scrollback.splice(0, 500);
   }
 
   write(text) {
@@ -90,7 +90,7 @@ export class Screen {
       if (code === 27) {
         const used = this.escape(all, at);
         if (!used) {
-          this.rest = all.length - at > LONGEST ? '' : all.slice(at);
+          this.rest = all.length - at > MAX_SEQUENCE ? '' : all.slice(at);
           return;
         }
         at += used;
@@ -114,14 +114,14 @@ export class Screen {
   }
 
   print(character) {
-    if (JOINED.test(character)) {
+    if (COMBINING.test(character)) {
       const before = this.grid[this.y][Math.max(0, this.x - 1)];
       this.grid[this.y][Math.max(0, this.x - 1)] = [before[0] + character, before[1]];
       return;
     }
     const shown = (this.shifted ? this.second : this.drawing) ? LINES[character] || character : character;
     const width = shown > '\u10ff' && WIDE.test(shown) ? 2 : 1;
-    // The last column is left only when more comes.
+    // Wrapping is deferred until the next character is printed.
     if (this.x + width > this.columns) {
       if (this.modes.wrap) {
         this.x = 0;
@@ -141,7 +141,7 @@ export class Screen {
     else if (this.y < this.rows - 1) this.y += 1;
   }
 
-  /** Moves the rows between the margins: up, or down where `by` is negative. */
+  /** Scrolls the region between the margins up, or down if `by` is negative. */
   scroll(by, top = this.top) {
     for (let i = 0; i < Math.min(Math.abs(by), this.bottom - top + 1); i += 1) {
       if (by > 0) {
@@ -155,19 +155,19 @@ export class Screen {
     }
   }
 
-  /** How many characters a sequence took; 0 where its end has not come yet. */
+  /** Handles an escape sequence and returns its length, or 0 if it is incomplete. */
   escape(all, at) {
     const kind = all[at + 1];
     if (kind === undefined) return 0;
     if (kind === '[') {
-      const match = /^\x1b\[([<=>?]?)([\d;:]*)([ -/]*)([@-~])/.exec(all.slice(at, at + LONGEST));
-      if (!match) return /^\x1b\[[\d;:<=>? -/]*$/.test(all.slice(at, at + LONGEST)) ? 0 : 2;
+      const match = /^\x1b\[([<=>?]?)([\d;:]*)([ -/]*)([@-~])/.exec(all.slice(at, at + MAX_SEQUENCE));
+      if (!match) return /^\x1b\[[\d;:<=>? -/]*$/.test(all.slice(at, at + MAX_SEQUENCE)) ? 0 : 2;
       const [whole, mark, parameters, between, final] = match;
       if (!between || final === 'p') this.sequence(mark + final, parameters ? parameters.split(/[;:]/).map(Number) : []);
       return whole.length;
     }
     if (']P_^X'.includes(kind)) {
-      // Titles, colours and the like: read over.
+      // Skip string sequences, such as those that set the title or colors.
       const end = /\x07|\x1b\\/.exec(all.slice(at + 2));
       return end ? end.index + end[0].length + 2 : 0;
     }
@@ -187,7 +187,7 @@ export class Screen {
     else if (kind === 'D') this.feed();
     else if (kind === 'E') ((this.x = 0), this.feed());
     else if (kind === 'M') this.y === this.top ? this.scroll(-1) : (this.y = Math.max(0, this.y - 1));
-    else if (kind === 'c') Object.assign(this, new Screen(this.columns, this.rows, this.answer), { past: this.past });
+    else if (kind === 'c') Object.assign(this, new Screen(this.columns, this.rows, this.reply), { scrollback: this.scrollback });
     else if (kind === '=' || kind === '>') this.modes.keypad = kind === '=';
   }
 
@@ -237,9 +237,9 @@ export class Screen {
       u: () => this.restore(),
       h: () => parameters.includes(4) && (this.modes.insert = true),
       l: () => parameters.includes(4) && (this.modes.insert = false),
-      n: () => this.answer(parameters[0] === 6 ? `\x1b[${this.y + 1};${x + 1}R` : '\x1b[0n'),
-      c: () => this.answer('\x1b[?1;2c'),
-      '>c': () => this.answer('\x1b[>0;10;0c'),
+      n: () => this.reply(parameters[0] === 6 ? `\x1b[${this.y + 1};${x + 1}R` : '\x1b[0n'),
+      c: () => this.reply('\x1b[?1;2c'),
+      '>c': () => this.reply('\x1b[>0;10;0c'),
       '?h': () => parameters.forEach((mode) => this.mode(mode, true)),
       '?l': () => parameters.forEach((mode) => this.mode(mode, false)),
     };
@@ -251,7 +251,7 @@ export class Screen {
     if (top < bottom) Object.assign(this, { top, bottom, x: 0, y: this.modes.origin ? top : 0 });
   }
 
-  /** Rows that are deleted are gone, and are not kept. */
+  /** Deletes rows at the cursor without adding them to the scrollback. */
   shiftUp(count) {
     for (let i = 0; i < Math.min(count, this.bottom - this.y + 1); i += 1) {
       this.grid.splice(this.y, 1);
@@ -272,15 +272,15 @@ export class Screen {
     for (let x = from; x < Math.min(to, this.columns); x += 1) this.grid[y][x] = blank;
   }
 
-  eraseLine(what) {
-    this.fill(this.y, what === 0 ? this.x : 0, what === 1 ? this.x + 1 : this.columns);
+  eraseLine(extent) {
+    this.fill(this.y, extent === 0 ? this.x : 0, extent === 1 ? this.x + 1 : this.columns);
   }
 
-  eraseScreen(what) {
-    if (what === 3) this.past = [];
-    if (what < 2) this.eraseLine(what);
-    const [from, to] = what === 0 ? [this.y + 1, this.rows] : [0, what === 1 ? this.y : this.rows];
-    if (what < 3) for (let y = from; y < to; y += 1) this.grid[y] = this.blank();
+  eraseScreen(extent) {
+    if (extent === 3) this.scrollback = [];
+    if (extent < 2) this.eraseLine(extent);
+    const [from, to] = extent === 0 ? [this.y + 1, this.rows] : [0, extent === 1 ? this.y : this.rows];
+    if (extent < 3) for (let y = from; y < to; y += 1) this.grid[y] = this.blank();
   }
 
   mode(number, on) {

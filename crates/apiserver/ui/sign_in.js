@@ -1,15 +1,15 @@
-// The door: a token, a kubeconfig that holds one, or the certificate that the browser has.
+// The sign-in page. Accepts a token, a kubeconfig that contains one, or the browser's client certificate.
 
 import { useToken } from './api.js';
 import { button, h, put } from './dom.js';
 import { parse } from './yaml.js';
 
-/** Largest file that is looked at, in bytes. */
-const LARGEST = 1 << 20;
+/** Maximum size of a kubeconfig file, in bytes. */
+const MAX_FILE_SIZE = 1 << 20;
 
 const COMMANDS = [
-  ['mesh ui', 'on any voter: prints an address that signs an administrator in'],
-  ['kubectl create token NAME -n NAMESPACE', 'a token of a ServiceAccount, for an hour'],
+  ['mesh ui', 'Run on any voter to get an administrator sign-in link.'],
+  ['kubectl create token NAME -n NAMESPACE', 'Creates a ServiceAccount token that is valid for an hour.'],
 ];
 
 function read(text) {
@@ -20,7 +20,7 @@ function read(text) {
   }
 }
 
-/** The token that a kubeconfig's current context goes by; the error says what it has instead. */
+/** Returns the token of a kubeconfig's current context. Throws an error that explains why there is none. */
 export function tokenOf(text) {
   const config = read(text);
   if (config?.kind !== 'Config' && !config?.users) throw new Error('This is neither a token nor a kubeconfig.');
@@ -29,15 +29,15 @@ export function tokenOf(text) {
   if (user.token) return String(user.token);
   if (user['client-certificate-data'] || user['client-certificate']) {
     throw new Error(
-      'This kubeconfig proves who you are by a certificate, which a page cannot use. Make a token with it: ' +
+      'This kubeconfig uses a client certificate, which a web page cannot load. Create a token instead: ' +
         '“kubectl create token NAME -n NAMESPACE” for a ServiceAccount, or “mesh ui” on a voter.',
     );
   }
-  if (user.exec) throw new Error(`This kubeconfig asks the program “${user.exec.command}” for a token. Run it, and paste what it prints.`);
-  throw new Error('This kubeconfig holds no token.');
+  if (user.exec) throw new Error(`This kubeconfig gets its token from “${user.exec.command}”. Run that command and paste the token.`);
+  throw new Error('This kubeconfig contains no token.');
 }
 
-/** Shows the door; `enter` resolves to whether the server knows the viewer. */
+/** Shows the sign-in page. `enter` resolves to whether the server recognizes the user. */
 export function signIn(into, { why, enter }) {
   const problem = h('p.error', { role: 'alert', hidden: !why }, why);
   const field = h('textarea', {
@@ -48,18 +48,20 @@ export function signIn(into, { why, enter }) {
     autofocus: true,
     placeholder: 'eyJhbGciOi…',
   });
-  const say = (text) => {
+  const showError = (text) => {
     put(problem, text);
     problem.hidden = !text;
   };
   const attempt = async (token) => {
-    say('');
+    showError('');
     useToken(token);
     try {
       if (await enter()) return;
-      say(token ? 'The server does not know this token.' : 'This browser showed no certificate that the server knows.');
+      showError(
+        token ? 'The server did not recognize this token.' : 'The browser did not present a client certificate that the server trusts.',
+      );
     } catch (error) {
-      say(error.code === 401 ? 'The server does not take this token: it has ended, or is of another cluster.' : error.message);
+      showError(error.code === 401 ? 'The server rejected this token. It may have expired or belong to another cluster.' : error.message);
     }
     useToken(null);
   };
@@ -68,14 +70,14 @@ export function signIn(into, { why, enter }) {
     const text = field.value.trim();
     try {
       const token = /^[\w.~+/=-]*$/.test(text) ? text : tokenOf(text);
-      token ? attempt(token) : say('Paste a token first.');
+      token ? attempt(token) : showError('Paste a token first.');
     } catch (error) {
-      say(error.message);
+      showError(error.message);
     }
   };
   const take = async (file) => {
     if (!file) return;
-    if (file.size > LARGEST) return say('This file is too large for a kubeconfig.');
+    if (file.size > MAX_FILE_SIZE) return showError('This file is too large for a kubeconfig.');
     field.value = await file.text();
     submit();
   };
@@ -84,7 +86,7 @@ export function signIn(into, { why, enter }) {
   const form = h(
     'form',
     { onsubmit: submit },
-    h('label', { for: 'token' }, 'Token, or a kubeconfig that holds one'),
+    h('label', { for: 'token' }, 'Token, or a kubeconfig that contains one'),
     field,
     problem,
     h(
@@ -97,20 +99,20 @@ export function signIn(into, { why, enter }) {
   );
   const help = h(
     'dl',
-    COMMANDS.map(([command, what]) => [h('dt', h('code', command)), h('dd', what)]),
+    COMMANDS.map(([command, description]) => [h('dt', h('code', command)), h('dd', description)]),
   );
-  const door = h(
-    'main.door',
+  const page = h(
+    'main.sign-in',
     h('h1', h('img', { src: 'icon.svg', alt: '', width: 28, height: 28 }), 'Mesh'),
     form,
     help,
-    h('p.quiet', 'It stays in this tab and is gone with it. You see what your rights let you see.'),
+    h('p.quiet', 'The token is kept only until you close this tab. Your permissions determine what you can see.'),
   );
-  door.addEventListener('dragover', (event) => event.preventDefault());
-  door.addEventListener('drop', (event) => {
+  page.addEventListener('dragover', (event) => event.preventDefault());
+  page.addEventListener('drop', (event) => {
     event.preventDefault();
     take(event.dataTransfer.files[0]);
   });
-  put(into, door);
+  put(into, page);
   field.focus();
 }

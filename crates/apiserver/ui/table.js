@@ -1,12 +1,12 @@
-// Rows of the server's Tables as columns of a Grid: any kind, also those that nobody knew when this page was written.
+// Converts the API server's Table responses into Grid columns and rows. Works for any kind, including custom resources.
 
-import { MOST } from './live.js';
+import { MAX_OBJECTS } from './live.js';
 import { h, state } from './dom.js';
-import { ago, count, level, seconds, share } from './words.js';
+import { ago, count, level, seconds, share } from './format.js';
 
 const AGES = ['Age', 'Last Schedule', 'First Seen', 'Last Seen'];
 
-/** Columns whose words are states. */
+/** Columns whose values are rendered as statuses. */
 const STATES = [
   'Status',
   'Phase',
@@ -23,17 +23,17 @@ const STATES = [
   'Type',
 ];
 
-/** On a phone these are left, beside the first. */
+/** The columns shown on a phone, in addition to the first. */
 const NARROW = ['Status', 'Ready', 'Age', 'Phase', 'Reason', 'Completions', 'Desired', 'Type', 'Object'];
 
-/** Of what a kind says, these are shown although `kubectl get` keeps them for `-o wide`. */
+/** Columns that are shown even though `kubectl get` reserves them for `-o wide`. */
 const WIDE = ['IP', 'Node', 'Internal-IP', 'Images', 'OS-Image'];
 
 const shown = (cell) =>
   cell === null || cell === undefined || cell === '<none>' ? '' : Array.isArray(cell) ? cell.join(',') : String(cell);
 
-function cellOf(column, name, stated) {
-  if (!STATES.includes(name) || (name === 'Ready' && stated)) return undefined;
+function cellOf(column, name, hasStatus) {
+  if (!STATES.includes(name) || (name === 'Ready' && hasStatus)) return undefined;
   return (row) => {
     const word = shown(row.cells[column]);
     if (!word) return '';
@@ -43,14 +43,14 @@ function cellOf(column, name, stated) {
   };
 }
 
-/** The definitions of a Table as columns; `namespaces`: tell them, too. */
+/** Converts a Table's column definitions. If `namespaces` is set, adds a Namespace column. */
 export function columns(definitions, namespaces) {
-  // Where a state is told in a word, how many are ready is a figure beside it.
-  const stated = definitions.some(({ name }) => name === 'Status');
+  // If there is a Status column, render Ready as a plain count.
+  const hasStatus = definitions.some(({ name }) => name === 'Status');
   const all = definitions.flatMap((definition, at) => {
     const { name, type, priority, description } = definition;
     if (priority > 0 && !WIDE.includes(name)) return [];
-    // Times are told by how long ago they are; the object's own age grows while one looks at it.
+    // Compute the age locally, so that it keeps advancing while the page is open.
     const created = (row) => row.object.metadata.creationTimestamp;
     const text = name === 'Age' ? (row) => ago(created(row)) : (row) => shown(row.cells[at]);
     const numbers = type === 'integer' || type === 'number';
@@ -58,7 +58,7 @@ export function columns(definitions, namespaces) {
       name,
       title: description,
       text,
-      cell: cellOf(at, name, stated),
+      cell: cellOf(at, name, hasStatus),
       sort:
         name === 'Age'
           ? (row) => -Date.parse(created(row))
@@ -71,32 +71,32 @@ export function columns(definitions, namespaces) {
       widest: name === 'Message' ? 120 : undefined,
       least: name === 'Age' ? 6 : 0,
       grows: ['Message', 'Images', 'Selector', 'Hosts'].includes(name),
-      narrow: at === 0 || (NARROW.includes(name) && !(name === 'Ready' && stated)),
+      narrow: at === 0 || (NARROW.includes(name) && !(name === 'Ready' && hasStatus)),
     };
   });
-  const place = { name: 'Namespace', text: (row) => row.object.metadata.namespace || '', narrow: false };
-  return namespaces ? [all[0], place, ...all.slice(1)] : all;
+  const namespaceColumn = { name: 'Namespace', text: (row) => row.object.metadata.namespace || '', narrow: false };
+  return namespaces ? [all[0], namespaceColumn, ...all.slice(1)] : all;
 }
 
-/** Makes rows of what a Live holds; a row that did not change stays the same object. */
+/** Returns the rows of a Live list. An unchanged row keeps its identity, so that it is not rendered again. */
 export function rows(live) {
   const all = [];
   for (const [id, row] of live.items) {
     if (!row.id) {
       const { namespace, labels } = row.object.metadata;
       row.id = id;
-      row.words = [namespace, ...Object.entries(labels || {}).map(([k, v]) => `${k}=${v}`)].join(' ');
+      row.keywords = [namespace, ...Object.entries(labels || {}).map(([k, v]) => `${k}=${v}`)].join(' ');
     }
     all.push(row);
   }
   return all;
 }
 
-/** What a list says of itself: how many, and whether it is of now. */
-export function told(live, one, many) {
-  if (live.phase === 'refused') return '';
+/** Describes a list: how many objects it has, and whether it is current. */
+export function listStatus(live, one, many) {
+  if (live.phase === 'denied') return '';
   const number = count(live.items.size, one, many);
-  if (live.more) return `the first ${MOST.toLocaleString('en')}; choose a namespace to see the others`;
+  if (live.more) return `showing the first ${MAX_OBJECTS.toLocaleString('en')}; choose a namespace to see the others`;
   if (live.phase === 'loading') return live.items.size ? `${number} so far…` : 'loading…';
-  return live.phase === 'stale' ? h('span.stale', `${number}, as they were`) : number;
+  return live.phase === 'stale' ? h('span.stale', `${number} (out of date)`) : number;
 }

@@ -1,19 +1,19 @@
-// A shell in a container: a Screen drawn as text, keys on their way to it, over a WebSocket.
+// A shell in a container. Renders a Screen and sends key presses over an exec WebSocket.
 // Spec: https://github.com/kubernetes/kubernetes/blob/master/staging/src/k8s.io/apimachinery/pkg/util/remotecommand/constants.go
 
-import { pathOf, protocols, whileAnswered } from './api.js';
+import { pathOf, protocols, whileConnected } from './api.js';
 import { styled } from './ansi.js';
-import { button, gather, h, put } from './dom.js';
-import { may, of } from './kinds.js';
+import { button, throttle, h, put } from './dom.js';
+import { permissions, findKind } from './kinds.js';
 import { containersOf } from './logs.js';
 import { Screen } from './screen.js';
 
 const PROTOCOL = 'v5.channel.k8s.io';
 
-/** Streams of the protocol: the first byte of each message. */
+/** The protocol's channels. The first byte of each message selects one. */
 const [STDIN, STDOUT, STDERR, ERROR, RESIZE] = [0, 1, 2, 3, 4];
 
-/** The best shell that an image has. */
+/** Starts bash if the image has it, and sh otherwise. */
 const SHELL = 'TERM=xterm-256color; export TERM; command -v bash >/dev/null && exec bash || exec sh';
 
 const ARROWS = { ArrowUp: 'A', ArrowDown: 'B', ArrowRight: 'C', ArrowLeft: 'D', Home: 'H', End: 'F' };
@@ -39,7 +39,7 @@ const KEYS = {
   F12: '\x1b[24~',
 };
 
-/** What a key sends; `null` where the browser or the text field sees to it. */
+/** Returns the sequence that a key sends, or `null` if the browser or the text field handles the key. */
 export function sequenceOf(event, modes) {
   const { key, ctrlKey, altKey, metaKey, shiftKey } = event;
   if (metaKey || (ctrlKey && shiftKey) || (key === 'Tab' && shiftKey)) return null;
@@ -55,7 +55,7 @@ export function sequenceOf(event, modes) {
   return altKey ? alt + key : null;
 }
 
-class Window {
+class TerminalView {
   constructor(send, resized, signal) {
     this.text = h('div.text');
     this.cursor = h('div.cursor', { 'aria-hidden': 'true' });
@@ -70,7 +70,7 @@ class Window {
     this.element = h('div.terminal', this.inner);
     this.screen = new Screen(80, 24, send);
     this.drawn = [];
-    this.paint = gather(() => signal.aborted || this.draw());
+    this.paint = throttle(() => signal.aborted || this.draw());
     this.listen(send);
     const size = new ResizeObserver(() => this.measure() && resized());
     size.observe(this.element);
@@ -99,13 +99,13 @@ class Window {
     input.addEventListener('paste', (event) => {
       event.preventDefault();
       const text = event.clipboardData.getData('text').replace(/\r?\n/g, '\r');
-      // Without its own end of the bracket, so that what is pasted cannot leave it.
+      // Strip end markers, so that pasted text cannot escape bracketed paste mode.
       type(this.screen.modes.brackets ? `\x1b[200~${text.replaceAll('\x1b[201~', '')}\x1b[201~` : text);
     });
     element.addEventListener('mouseup', () => String(getSelection()) || input.focus({ preventScroll: true }));
   }
 
-  /** How many characters fit; whether that changed. */
+  /** Measures how many rows and columns fit. Returns whether that changed. */
   measure() {
     const { width, height } = this.probe.getBoundingClientRect();
     if (!width) return false;
@@ -115,7 +115,7 @@ class Window {
     const columns = Math.max(20, Math.floor(inner(this.element.clientWidth, 'paddingLeft', 'paddingRight') / this.size[0]));
     const space = inner(this.element.clientHeight, 'paddingTop', 'paddingBottom');
     const rows = Math.max(5, Math.floor(space / height));
-    // So that at the end just these rows are seen, and none of before.
+    // Pad to a whole number of rows, so that no scrollback shows when scrolled to the bottom.
     this.inner.style.paddingBottom = `${Math.max(0, space - rows * height)}px`;
     if (columns === this.screen.columns && rows === this.screen.rows) return false;
     this.screen.resize(columns, rows);
@@ -131,11 +131,11 @@ class Window {
   draw() {
     const { screen, element, text } = this;
     const atEnd = element.scrollHeight - element.scrollTop - element.clientHeight < 40;
-    const rows = [...screen.past, ...screen.grid];
+    const rows = [...screen.scrollback, ...screen.grid];
     while (text.childElementCount > rows.length) text.lastChild.remove();
     rows.forEach((row, at) => {
-      // What has left the screen stays as it is.
-      const key = at < screen.past.length ? (keys.get(row) ?? keys.set(row, rowKey(row)).get(row)) : rowKey(row);
+      // Scrollback rows never change, so their keys are cached.
+      const key = at < screen.scrollback.length ? (keys.get(row) ?? keys.set(row, rowKey(row)).get(row)) : rowKey(row);
       if (this.drawn[at] === key && text.children[at]) return;
       this.drawn[at] = key;
       const line = text.children[at] || text.appendChild(h('div'));
@@ -144,7 +144,7 @@ class Window {
     this.drawn.length = rows.length;
     const [width, height] = this.size || [8, 16];
     const x = Math.min(screen.x, screen.columns - 1) * width;
-    const y = (screen.past.length + screen.y) * height;
+    const y = (screen.scrollback.length + screen.y) * height;
     this.cursor.hidden = !screen.modes.cursor;
     for (const one of [this.cursor, this.input]) one.style.transform = `translate(${x}px, ${y}px)`;
     if (atEnd) element.scrollTop = element.scrollHeight;
@@ -155,7 +155,7 @@ const keys = new WeakMap();
 const ids = new WeakMap();
 let styles = 0;
 
-/** Tells whether a row looks as it did. */
+/** Returns a key that changes whenever the row's text or style does. */
 function rowKey(row) {
   let key = '';
   let before = null;
@@ -186,12 +186,12 @@ function runs(row) {
   return found;
 }
 
-/** Connects; `said` is told what the server says at the end. */
-function connect({ pod, container, command, window: shown, said, signal }) {
+/** Opens the exec session. `onStatus` receives status messages, including why the session ended. */
+function connect({ pod, container, command, window: shown, onStatus, signal }) {
   const { namespace, name } = pod.metadata;
   const parameters = new URLSearchParams({ container, stdin: true, stdout: true, tty: true });
   command.forEach((word) => parameters.append('command', word));
-  const url = `wss://${location.host}${pathOf(of('core', 'pods'), namespace, name, 'exec')}?${parameters}`;
+  const url = `wss://${location.host}${pathOf(findKind('core', 'pods'), namespace, name, 'exec')}?${parameters}`;
   const socket = new WebSocket(url, protocols(PROTOCOL));
   socket.binaryType = 'arraybuffer';
   const decoder = new TextDecoder();
@@ -205,24 +205,24 @@ function connect({ pod, container, command, window: shown, said, signal }) {
     socket.send(message);
   };
   const resize = () => send(RESIZE, JSON.stringify({ Width: shown().screen.columns, Height: shown().screen.rows }));
-  socket.addEventListener('open', () => (said(''), resize()));
+  socket.addEventListener('open', () => (onStatus(''), resize()));
   socket.addEventListener('message', ({ data }) => {
     const [channel] = new Uint8Array(data, 0, 1);
     const bytes = new Uint8Array(data, 1);
     if (channel === STDOUT || channel === STDERR) shown().write(decoder.decode(bytes, { stream: true }));
     if (channel === ERROR) why = reason(new TextDecoder().decode(bytes));
   });
-  socket.addEventListener('close', () => signal.aborted || ended.signal.aborted || said(why || 'The connection ended.'));
-  const ended = whileAnswered(signal);
+  socket.addEventListener('close', () => signal.aborted || controller.signal.aborted || onStatus(why || 'The connection was closed.'));
+  const controller = whileConnected(signal);
   // A socket to a machine without power stays open for minutes.
-  ended.signal.addEventListener('abort', () => (said('The connection was lost.'), socket.close()));
+  controller.signal.addEventListener('abort', () => (onStatus('The connection was lost.'), socket.close()));
   return { type: (text) => send(STDIN, text), resize, close: () => socket.close() };
 }
 
 function reason(text) {
   try {
     const status = JSON.parse(text);
-    return status.status === 'Success' ? 'The shell has ended.' : status.message;
+    return status.status === 'Success' ? 'The shell exited.' : status.message;
   } catch {
     return text;
   }
@@ -236,17 +236,17 @@ export function terminal({ pod, signal, container }) {
   );
   if (container) choice.value = container;
   const note = h('span.count', { role: 'status' });
-  const place = h('div.fills');
+  const section = h('div.fills');
   let link = null;
   const start = () => {
     link?.close();
     put(note, 'Connecting…');
-    const shown = new Window(
+    const shown = new TerminalView(
       (text) => link?.type(text),
       () => link?.resize(),
       signal,
     );
-    put(place, shown.element);
+    put(section, shown.element);
     shown.measure();
     const mine = (link = connect({
       pod,
@@ -254,15 +254,15 @@ export function terminal({ pod, signal, container }) {
       command: ['sh', '-c', SHELL],
       window: () => shown,
       signal,
-      said: (text) => mine === link && put(note, text),
+      onStatus: (text) => mine === link && put(note, text),
     }));
     shown.input.focus({ preventScroll: true });
   };
   choice.addEventListener('change', start);
-  may(pod.metadata.namespace).then((allowed) => {
+  permissions(pod.metadata.namespace).then((allowed) => {
     if (signal.aborted) return;
-    if (allowed('create', of('core', 'pods'), { sub: 'exec', name: pod.metadata.name })) return start();
-    put(place, h('p.empty', `You may not run commands in pods of ${pod.metadata.namespace}.`));
+    if (allowed('create', findKind('core', 'pods'), { sub: 'exec', name: pod.metadata.name })) return start();
+    put(section, h('p.empty', `You do not have permission to exec into pods in ${pod.metadata.namespace}.`));
   });
-  return h('div.fills', h('div.tools', choice, note, h('span.space'), button('New shell', start)), place);
+  return h('div.fills', h('div.tools', choice, note, h('span.space'), button('New shell', start)), section);
 }

@@ -1,12 +1,12 @@
-// What runs, namespace by namespace, with the pods of each workload as it changes.
+// The workloads page: all workloads by namespace, each with the live status of its pods.
 
 import { pathOf } from './api.js';
-import { gather, h, put, state } from './dom.js';
+import { throttle, h, put, state } from './dom.js';
 import { Grid } from './grid.js';
-import { href, of } from './kinds.js';
-import { filter, refused } from './lists.js';
+import { href, findKind } from './kinds.js';
+import { filter, listError } from './lists.js';
 import { Live } from './live.js';
-import { ago, compare, count, level, share } from './words.js';
+import { ago, compare, count, level, share } from './format.js';
 
 const KINDS = [
   ['apps', 'deployments'],
@@ -17,14 +17,14 @@ const KINDS = [
   ['core', 'pods'],
 ];
 
-/** Pods of one workload that are drawn; the others are a number. */
-const DRAWN = 24;
+/** Maximum number of pod markers per workload. The rest are shown as a count. */
+const MAX_MARKERS = 24;
 
 const ownerOf = (row) => row.object.metadata.ownerReferences?.find((one) => one.controller);
 
 const cell = (live, row, name) => row.cells[live.columns.findIndex((column) => column.name === name)];
 
-/** To whom a pod or job belongs in the end, as `Kind/name`. */
+/** Returns the top-level owner of a pod, as `Kind/name`. */
 function root(row, jobs) {
   const owner = ownerOf(row);
   if (!owner) return null;
@@ -36,7 +36,7 @@ function root(row, jobs) {
   return `${owner.kind}/${owner.name}`;
 }
 
-/** How much of what is wanted is there, in the words of the kind. */
+/** Renders a workload's readiness in the way that suits its kind. */
 function readiness(live, row, kind) {
   const get = (name) => cell(live, row, name);
   if (kind.kind === 'DaemonSet') return state(share(`${get('Ready')}/${get('Desired')}`), `${get('Ready')}/${get('Desired')}`);
@@ -51,17 +51,17 @@ function readiness(live, row, kind) {
 function podMark(pods, row) {
   const { namespace, name } = row.object.metadata;
   const word = cell(pods, row, 'Status');
-  const [ready, wanted] = String(cell(pods, row, 'Ready')).split('/');
-  const how = level(word) === 'ok' && ready !== wanted ? 'wait' : level(word);
-  const text = `${name}: ${word}, ${ready} of ${wanted} containers ready`;
-  return h(`a.mark.${how}`, { href: href(of('core', 'pods'), namespace, name), title: text, 'aria-label': text, tabindex: '-1' });
+  const [ready, total] = String(cell(pods, row, 'Ready')).split('/');
+  const how = level(word) === 'ok' && ready !== total ? 'wait' : level(word);
+  const text = `${name}: ${word}, ${ready} of ${total} containers ready`;
+  return h(`a.mark.${how}`, { href: href(findKind('core', 'pods'), namespace, name), title: text, 'aria-label': text, tabindex: '-1' });
 }
 
-/** What one workload shows; drawn anew only when one of its parts changed. */
-function line(known, { live, row, kind, pods, mine }) {
+/** Returns the row of one workload. The cached row is reused until the workload or one of its pods changes. */
+function line(cache, { live, row, kind, pods, ownPods }) {
   const { uid, namespace, name } = row.object.metadata;
-  const versions = [row, ...mine].map((one) => one.object.metadata.resourceVersion).join();
-  const was = known.get(uid);
+  const versions = [row, ...ownPods].map((one) => one.object.metadata.resourceVersion).join();
+  const was = cache.get(uid);
   if (was?.versions === versions) return was;
   const images = cell(live, row, 'Images') || '';
   const next = {
@@ -74,10 +74,10 @@ function line(known, { live, row, kind, pods, mine }) {
     row,
     pods,
     images,
-    mine: mine.sort((a, b) => compare(a.object.metadata.name, b.object.metadata.name)),
+    ownPods: ownPods.sort((a, b) => compare(a.object.metadata.name, b.object.metadata.name)),
   };
-  next.words = `${namespace} ${kind.kind} ${mine.map((pod) => `${pod.object.metadata.name} ${cell(pods, pod, 'Status')}`).join(' ')}`;
-  known.set(uid, next);
+  next.keywords = `${namespace} ${kind.kind} ${ownPods.map((pod) => `${pod.object.metadata.name} ${cell(pods, pod, 'Status')}`).join(' ')}`;
+  cache.set(uid, next);
   return next;
 }
 
@@ -92,10 +92,10 @@ export function workloads({ signal, namespace }) {
       least: 20,
       widest: 60,
       grows: true,
-      text: (row) => '●'.repeat(Math.min(DRAWN, row.mine?.length || 0)),
+      text: (row) => '●'.repeat(Math.min(MAX_MARKERS, row.ownPods?.length || 0)),
       cell: (row) => [
-        row.mine.slice(0, DRAWN).map((pod) => podMark(row.pods, pod)),
-        row.mine.length > DRAWN && ` +${row.mine.length - DRAWN}`,
+        row.ownPods.slice(0, MAX_MARKERS).map((pod) => podMark(row.pods, pod)),
+        row.ownPods.length > MAX_MARKERS && ` +${row.ownPods.length - MAX_MARKERS}`,
       ],
     },
     { name: 'Images', grows: true, widest: 30, text: (row) => row.images, narrow: false },
@@ -103,36 +103,36 @@ export function workloads({ signal, namespace }) {
   ];
   const note = h('span.count');
   const lives = new Map();
-  const known = new Map();
+  const cache = new Map();
   const heads = new Map();
-  const draw = gather(
+  const draw = throttle(
     () => {
       if (signal.aborted) return;
-      const all = lines(lives, known);
+      const all = lines(lives, cache);
       put(note, count(all.length, 'workload'));
-      const all403 = [...lives.values()].every(({ live }) => live.phase === 'refused');
+      const allDenied = [...lives.values()].every(({ live }) => live.phase === 'denied');
       const loading = [...lives.values()].some(({ live }) => live.phase === 'loading');
       const first = [...lives.values()][0]?.live;
       grid.set(
         grouped(all, heads),
-        all403
-          ? refused(first.error, { resource: 'workloads', namespaced: true }, namespace)
+        allDenied
+          ? listError(first.error, { resource: 'workloads', namespaced: true }, namespace)
           : loading
             ? 'Loading…'
-            : `Nothing runs${namespace ? ` in ${namespace}` : ''}.`,
+            : `No workloads${namespace ? ` in ${namespace}` : ''}.`,
       );
     },
     () => 100,
   );
   for (const [group, resource] of KINDS) {
-    const kind = of(group, resource);
+    const kind = findKind(group, resource);
     const live = new Live(pathOf(kind, namespace), { signal, changed: draw });
     lives.set(kind.kind, { kind, live });
   }
   return h('div.page.fills', h('header.title', h('h1', 'Workloads')), filter(grid, note), grid.element);
 }
 
-function lines(lives, known) {
+function lines(lives, cache) {
   const pods = lives.get('Pod').live;
   const jobs = new Map();
   for (const row of lives.get('Job').live.items.values()) {
@@ -145,7 +145,7 @@ function lines(lives, known) {
     owned.has(owner) ? owned.get(owner).push(pod) : owned.set(owner, [pod]);
   }
   const all = [];
-  const add = (kind, live, row, mine) => all.push(line(known, { live, row, kind, pods, mine }));
+  const add = (kind, live, row, ownPods) => all.push(line(cache, { live, row, kind, pods, ownPods }));
   for (const { kind, live } of lives.values()) {
     if (kind.kind === 'Pod') continue;
     for (const row of live.items.values()) {
@@ -157,23 +157,23 @@ function lines(lives, known) {
       owned.delete(key);
     }
   }
-  // Pods of nobody, or of kinds that are not here.
+  // Pods without an owner, or whose owner's kind is not listed here.
   for (const rest of owned.values()) for (const pod of rest) add(lives.get('Pod').kind, pods, pod, [pod]);
   return all;
 }
 
 function grouped(all, heads) {
-  const spaces = new Map();
-  for (const one of all) spaces.has(one.namespace) ? spaces.get(one.namespace).push(one) : spaces.set(one.namespace, [one]);
-  return [...spaces.keys()].sort(compare).flatMap((name) => {
-    const rows = spaces.get(name).sort((a, b) => compare(a.name, b.name));
+  const namespaces = new Map();
+  for (const one of all) namespaces.has(one.namespace) ? namespaces.get(one.namespace).push(one) : namespaces.set(one.namespace, [one]);
+  return [...namespaces.keys()].sort(compare).flatMap((name) => {
+    const rows = namespaces.get(name).sort((a, b) => compare(a.name, b.name));
     const text = `${name} ${rows.length}`;
     if (heads.get(name)?.text !== text)
       heads.set(name, {
         id: `namespace/${name}`,
         text,
         name: '',
-        words: rows.map((r) => `${r.name} ${r.words}`).join(' '),
+        keywords: rows.map((r) => `${r.name} ${r.keywords}`).join(' '),
         group: [h('strong', name), h('span.count', String(rows.length))],
       });
     return [heads.get(name), ...rows];

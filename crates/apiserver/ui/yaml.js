@@ -1,14 +1,14 @@
-// The part of YAML that people write manifests and kubeconfigs in: enough to see what a document is about. The server reads the
-// whole of it. Left out: anchors, tags, several lines of one plain scalar.
+// A parser for the subset of YAML used in manifests and kubeconfigs. It only has to identify a document; the server parses it
+// fully. Not supported: anchors, tags and multi-line plain scalars.
 
 const KEY = /^("(?:[^"\\]|\\.)*"|'(?:[^']|'')*'|[^\s#"'[{][^#]*?):(?:\s+(.*))?$/;
 
-/** The documents of a file, as they were written. */
+/** Splits a file into its non-empty documents, keeping their text unchanged. */
 export function documents(text) {
   return text.split(/^---(?:[ \t].*)?$/m).filter((part) => part.split('\n').some((line) => /^\s*[^\s#]/.test(line)));
 }
 
-/** One document as a value. */
+/** Parses one document. */
 export function parse(text) {
   const trimmed = text.trim();
   if (trimmed.startsWith('{')) {
@@ -37,7 +37,7 @@ function scalarText(value, indent) {
   return QUOTED.test(value) ? JSON.stringify(value) : value;
 }
 
-/** A value in blocks, to be read by people. */
+/** Formats a value as block-style YAML, for display. */
 export function dump(value, indent = 0) {
   const space = ' '.repeat(indent);
   const empty = (v) => v === null || typeof v !== 'object' || !Object.keys(v).length;
@@ -62,7 +62,7 @@ class Block {
     this.lines = lines;
   }
 
-  /** The next line that says something. */
+  /** Returns the next line that is not blank, a comment or a document marker. */
   peek() {
     while (this.at < this.lines.length && /^(#.*|---.*|)$/.test(this.lines[this.at].text)) this.at += 1;
     return this.lines[this.at];
@@ -98,12 +98,12 @@ class Block {
     const map = {};
     for (let line = this.peek(); line?.indent === indent; line = this.peek()) {
       const [, key, rest] = KEY.exec(line.text) || [];
-      if (key === undefined) throw new Error(`line ${line.number + 1} is no “key: value”`);
+      if (key === undefined) throw new Error(`line ${line.number + 1} is not of the form “key: value”`);
       this.at += 1;
       const next = this.peek();
       const list = next?.indent === indent && /^-(\s|$)/.test(next.text);
       const empty = rest === undefined || rest.startsWith('#');
-      // A null prototype would do, too: `__proto__` must be a key like any other.
+      // Use defineProperty below, so that `__proto__` is an ordinary key.
       const value = empty ? (list ? this.sequence(indent) : this.value(indent + 1)) : this.scalar(rest, indent);
       Object.defineProperty(map, plain(key), { value, enumerable: true, configurable: true, writable: true });
     }
@@ -113,7 +113,7 @@ class Block {
   scalar(text, indent) {
     if (/^[|>]/.test(text)) return this.literal(indent, text[0] === '>' ? ' ' : '\n');
     if (!/^[[{]/.test(text)) return plain(text);
-    // A flow collection may go on over lines.
+    // A flow collection may span several lines.
     let whole = text;
     while (depth(whole) > 0 && this.at < this.lines.length) whole += ` ${this.lines[this.at++].text}`;
     return new Flow(whole).value();
@@ -148,7 +148,7 @@ function plain(text) {
   return /^-?(0|[1-9]\d*)(\.\d+)?$/.test(bare) ? Number(bare) : bare;
 }
 
-/** `{ a: [b, "c"] }`, and so JSON. */
+/** Parses flow style, such as `{ a: [b, "c"] }`, which includes JSON. */
 class Flow {
   constructor(text) {
     this.parts =

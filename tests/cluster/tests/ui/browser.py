@@ -1,4 +1,4 @@
-"""Chromium without a window, over a pair of pipes: no driver, no port, nothing to install beside it.
+"""Drives headless Chromium over a pair of pipes, so that no WebDriver or port is needed.
 
 Spec: https://chromedevtools.github.io/devtools-protocol/
 """
@@ -21,34 +21,34 @@ ARGUMENTS = [
     "--disable-component-update",
     "--disable-sync",
     "--disable-dev-shm-usage",
-    # The cluster's authority is its own.
+    # The cluster has its own CA.
     "--ignore-certificate-errors",
     "--remote-debugging-pipe",
     "--window-size=1280,800",
 ]
 
-# Longest wait for something on the page, and for an answer of the browser, in seconds: several times what a busy machine needs.
+# Timeout for page conditions and browser responses, in seconds. Several times what a busy machine needs.
 LIMIT = 60
 
 KEYS = {"Enter": 13, "Escape": 27}
 
 
 class Browser:
-    """One page. What went wrong on it is in `problems`."""
+    """One page. Its exceptions and security violations are collected in `problems`."""
 
     def __init__(self):
-        self.folder = tempfile.mkdtemp(prefix="mesh-ui-")
+        self.profile = tempfile.mkdtemp(prefix="mesh-ui-")
         theirs, self.out = os.pipe()
         self.into, ours = os.pipe()
         root = ["--no-sandbox"] if os.getuid() == 0 else []
 
         def arrange():
-            """It reads from its descriptor 3 and writes to 4. One of ours may be in the other's place, so both step aside first."""
-            aside = [fcntl.fcntl(one, fcntl.F_DUPFD_CLOEXEC, 10) for one in (theirs, ours)]
-            os.dup2(aside[0], 3)
-            os.dup2(aside[1], 4)
+            """Chromium reads descriptor 3 and writes 4. Duplicate the pipes first, because they may already use those numbers."""
+            copies = [fcntl.fcntl(one, fcntl.F_DUPFD_CLOEXEC, 10) for one in (theirs, ours)]
+            os.dup2(copies[0], 3)
+            os.dup2(copies[1], 4)
 
-        line = ["chromium", *ARGUMENTS, *root, f"--user-data-dir={self.folder}", "about:blank"]
+        line = ["chromium", *ARGUMENTS, *root, f"--user-data-dir={self.profile}", "about:blank"]
         quiet = subprocess.DEVNULL
         self.process = subprocess.Popen(line, preexec_fn=arrange, close_fds=False, stdout=quiet, stderr=quiet)
         os.close(theirs)
@@ -64,25 +64,25 @@ class Browser:
             self.call(f"{part}.enable")
 
     def call(self, method, **parameters):
-        """One command, and its result; what else comes meanwhile is noted."""
+        """Sends a command and returns its result. Records the events that arrive in between."""
         self.number += 1
         message = {"id": self.number, "method": method, "params": parameters}
         if self.session:
             message["sessionId"] = self.session
         os.write(self.out, json.dumps(message).encode() + b"\0")
         while True:
-            answer = self.read()
-            if answer.get("id") == self.number:
-                assert "error" not in answer, f"{method}: {answer['error']}"
-                return answer["result"]
-            self.note(answer)
+            response = self.read()
+            if response.get("id") == self.number:
+                assert "error" not in response, f"{method}: {response['error']}"
+                return response["result"]
+            self.note(response)
 
     def read(self):
         while b"\0" not in self.rest:
             ready, _, _ = select.select([self.into], [], [], LIMIT)
-            assert ready, "the browser does not answer"
+            assert ready, "the browser does not respond"
             more = os.read(self.into, 1 << 20)
-            assert more, "the browser has ended"
+            assert more, "the browser exited"
             self.rest += more
         message, self.rest = self.rest.split(b"\0", 1)
         return json.loads(message)
@@ -93,19 +93,19 @@ class Browser:
         if event.get("method") == "Runtime.exceptionThrown":
             thrown = about["exceptionDetails"]
             self.problems.append(thrown.get("exception", {}).get("description") or thrown["text"])
-        # A refusal of the API is no fault of the page; one of its own policy is.
+        # API errors are expected, but a Content-Security-Policy violation is a bug.
         if event.get("method") == "Log.entryAdded" and about["entry"]["source"] == "security":
             self.problems.append(about["entry"]["text"])
 
     def open(self, address):
-        """Goes there; returns once all that the page names has come."""
+        """Navigates to a URL and waits for the load event."""
         self.loaded = False
         self.call("Page.navigate", url=address)
         while not self.loaded:
             self.note(self.read())
 
     def run(self, script):
-        """The value of an expression."""
+        """Evaluates an expression and returns its value."""
         result = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
         assert "exceptionDetails" not in result, f"{script}: {result['exceptionDetails']}"
         return result["result"].get("value")
@@ -115,22 +115,22 @@ class Browser:
         end = time.monotonic() + LIMIT
         while not self.run(f"Boolean({script})"):
             assert time.monotonic() < end, f"not in {LIMIT} s: {script}\nthe page says:\n{self.run('document.body.innerText')}"
-            # The browser tells when a frame was drawn, so nobody sleeps here.
+            # Wait in the browser, so that its events keep being read.
             self.run("new Promise((then) => setTimeout(then, 20))")
 
     def shows(self, text):
-        """Waits until the page says this."""
+        """Waits until the page contains this text."""
         self.until(f"document.body.innerText.includes({json.dumps(text)})")
 
     def click(self, text, within="body"):
-        """Presses what begins with this text."""
+        """Clicks the link or button whose text starts with this."""
         found = f"[...document.querySelector({json.dumps(within)}).querySelectorAll('a, button')]"
         usable = f"{found}.find((one) => one.innerText.startsWith({json.dumps(text)}) && !one.disabled)"
         self.until(usable)
         self.run(f"{usable}.click()")
 
     def write(self, text):
-        """Types into what has the keyboard; a line's end is Enter."""
+        """Types into the focused element. A newline presses Enter."""
         for number, line in enumerate(text.split("\n")):
             if number:
                 self.key("Enter")
@@ -145,4 +145,4 @@ class Browser:
     def close(self):
         self.process.terminate()
         self.process.wait()
-        shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.rmtree(self.profile, ignore_errors=True)

@@ -1,6 +1,6 @@
-"""The dashboard in a browser, as an engineer uses it. Arguments: its address with a token, and the name of a pod in `default`.
+"""Tests the dashboard in a browser. Arguments: its URL with a token, and the name of a pod in `default`.
 
-That pod writes HTML into its log every second and has some in an annotation.
+The pod writes HTML to its log every second and has HTML in an annotation.
 """
 
 import json
@@ -11,34 +11,34 @@ import urllib.request
 
 from browser import Browser
 
-# Most that a browser loads, in bytes.
+# Maximum download size of the dashboard, in bytes.
 SIZE = 200 << 10
 
-# What the pod wants: that its words become a part of the page.
+# The markup that the pod tries to inject into the page.
 HOSTILE = "<img src=x onerror=\"document.title='owned'\">"
 
 
 def headers(server):
-    """What comes with the page, before anybody has signed in."""
+    """Checks the security headers, without signing in."""
     context = ssl.create_default_context()
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
-    with urllib.request.urlopen(f"{server}/ui/", context=context) as answer:
-        policy = answer.headers["content-security-policy"]
+    with urllib.request.urlopen(f"{server}/ui/", context=context) as response:
+        policy = response.headers["content-security-policy"]
         for part in ("default-src 'none'", "script-src 'self';", "frame-ancestors 'none'", "require-trusted-types-for"):
             assert part in policy, policy
         assert "unsafe" not in policy, policy
-    # Tools that ask for `/` are led nowhere.
+    # A request for `/` is not redirected to the dashboard.
     try:
         urllib.request.urlopen(f"{server}/", context=context)
-    except urllib.error.HTTPError as refused:
-        assert refused.code == 403, refused
+    except urllib.error.HTTPError as error:
+        assert error.code == 403, error
 
 
 def signs_in(browser, address):
     browser.open(address)
     browser.shows("1 node, all ready")
-    browser.shows("node-1 leads, 1 vote")
+    browser.shows("Leader node-1, 1 voter")
     assert "token" not in browser.run("location.href"), "the token leaves the address bar"
     loaded = "performance.getEntriesByType('resource').filter((one) => one.name.includes('/ui/'))"
     size = browser.run(f"{loaded}.reduce((sum, one) => sum + one.encodedBodySize, 0)")
@@ -52,14 +52,14 @@ def finds_the_pod(browser, pod):
     browser.until(f"document.querySelector('.grid').innerText.includes({json.dumps(pod)})")
     browser.click(pod, ".grid")
     browser.shows("Running")
-    # What it is annotated with.
+    # The annotation is shown as text.
     browser.shows(HOSTILE)
 
 
 def reads_its_log(browser):
     browser.click("Logs", ".tabs")
     browser.until(f"document.querySelector('.log')?.textContent.includes({json.dumps(HOSTILE)})")
-    # Its colour is one, and no text.
+    # The escape sequence is rendered as a color.
     browser.until("document.querySelector('.log .f-2')?.textContent === 'INFO'")
 
 
@@ -72,7 +72,7 @@ def runs_a_command(browser):
 
 def edits_with_a_dry_run(browser, pod):
     stored = f"""fetch('/api/v1/namespaces/default/pods/{pod}', {{ headers: {{
-        Authorization: `Bearer ${{sessionStorage.getItem('mesh.token')}}` }} }}).then((answer) => answer.json())
+        Authorization: `Bearer ${{sessionStorage.getItem('mesh.token')}}` }} }}).then((response) => response.json())
         .then((pod) => pod.metadata.labels.mood)"""
     change = """(() => {
         const area = document.querySelector('textarea.code');
@@ -99,7 +99,7 @@ def main(address, pod):
         reads_its_log(browser)
         runs_a_command(browser)
         edits_with_a_dry_run(browser, pod)
-        assert browser.run("document.title") == f"{pod} – Mesh", "what users wrote stays text"
+        assert browser.run("document.title") == f"{pod} – Mesh", "user content stays text"
         assert not browser.problems, browser.problems
     finally:
         browser.close()

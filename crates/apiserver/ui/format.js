@@ -1,6 +1,6 @@
-// Numbers, times and states in words that fit a column.
+// Formats and classifies numbers, times and statuses.
 
-/** `5s`, `3m`, `2h10m`, `4d`: as kubectl has it. */
+/** Formats an age as kubectl does: `5s`, `3m`, `2h10m` or `4d`. */
 export function ago(time, now = Date.now()) {
   if (!time) return '–';
   const seconds = Math.max(0, Math.round((now - Date.parse(time)) / 1000));
@@ -15,7 +15,7 @@ export function ago(time, now = Date.now()) {
   return days < 730 ? `${days}d` : `${Math.floor(days / 365)}y`;
 }
 
-/** The other way round, for sorting. */
+/** Parses such an age into seconds, for sorting. */
 export const seconds = (text) =>
   [...String(text).matchAll(/(\d+)([smhdy])/g)].reduce(
     (sum, [, number, unit]) => sum + number * { s: 1, m: 60, h: 3600, d: 86400, y: 31536000 }[unit],
@@ -25,7 +25,7 @@ export const seconds = (text) =>
 const SCALE = { n: 1e-9, u: 1e-6, m: 1e-3, '': 1, k: 1e3, M: 1e6, G: 1e9, T: 1e12, P: 1e15, E: 1e18 };
 const BINARY = { Ki: 2 ** 10, Mi: 2 ** 20, Gi: 2 ** 30, Ti: 2 ** 40, Pi: 2 ** 50, Ei: 2 ** 60 };
 
-/** A quantity (`250m`, `1Gi`, `1e3`) as a number. */
+/** Parses a quantity such as `250m`, `1Gi` or `1e3`. */
 export function amount(quantity) {
   const [, digits, suffix] = /^([+-]?[\d.]+(?:[eE][+-]?\d+)?)([A-Za-z]*)$/.exec(String(quantity ?? 0)) || [];
   return digits ? Number(digits) * (BINARY[suffix] ?? SCALE[suffix] ?? 1) : 0;
@@ -59,7 +59,7 @@ const WAIT = [
 ];
 const BAD = /fail|error|err[A-Z]|backoff|crash|evicted|notready|oom|invalid|lost|denied|deadline|neverpull|false|unhealthy|degraded/i;
 
-/** How good a state is, by its word. */
+/** Classifies a status as `ok`, `done`, `wait`, `bad` or `none`. */
 export function level(word) {
   const first = String(word).split(/[,\s]/)[0];
   const lower = first.toLowerCase();
@@ -69,22 +69,22 @@ export function level(word) {
   return WAIT.includes(lower) || lower.startsWith('init:') || lower.endsWith('unknown') ? 'wait' : 'none';
 }
 
-/** How good `2/3` is. */
+/** Classifies a ready count such as `2/3`. Returns `null` for other text. */
 export function share(cell) {
-  const [, ready, wanted] = /^(\d+)\/(\d+)$/.exec(cell) || [];
-  if (wanted === undefined) return null;
-  return ready === wanted ? (wanted === '0' ? 'done' : 'ok') : ready === '0' ? 'bad' : 'wait';
+  const [, ready, desired] = /^(\d+)\/(\d+)$/.exec(cell) || [];
+  if (desired === undefined) return null;
+  return ready === desired ? (desired === '0' ? 'done' : 'ok') : ready === '0' ? 'bad' : 'wait';
 }
 
-/** Names with numbers in them, in the order that people count. */
+/** Compares names in natural order, so that `node-2` sorts before `node-10`. */
 export const compare = new Intl.Collator('en', { numeric: true }).compare;
 
-/** The first condition of a type. */
+/** Returns an object's first condition of this type. */
 export const condition = (object, type) => object.status?.conditions?.find((c) => c.type === type);
 
-/** `a, b and c`. */
-export function list(words) {
-  return words.length < 2 ? words.join('') : `${words.slice(0, -1).join(', ')} and ${words.at(-1)}`;
+/** Joins items as `a, b and c`. */
+export function list(items) {
+  return items.length < 2 ? items.join('') : `${items.slice(0, -1).join(', ')} and ${items.at(-1)}`;
 }
 
 export const count = (number, one, many = `${one}s`) => `${number.toLocaleString('en')} ${number === 1 ? one : many}`;
